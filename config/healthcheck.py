@@ -3,8 +3,6 @@
 The URL is the first argument, or else $HEALTH_URL, or else the image's own metrics listener.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 import urllib.error

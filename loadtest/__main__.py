@@ -1,7 +1,5 @@
 """Dispatches the commands of `python -m loadtest`."""
 
-from __future__ import annotations
-
 import sys
 
 from loadtest import bench, compare, locust_reports, ordinary, report, sizing

@@ -8,8 +8,6 @@ Without --cluster, it starts three local members of the service, writes the keys
 afterwards. With --cluster, --service has no effect, since both servers accept the same requests.
 """
 
-from __future__ import annotations
-
 import argparse
 import random
 import signal

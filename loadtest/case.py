@@ -1,7 +1,5 @@
 """The rows of the benchmark, and the groups in which they are measured."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Generator, Iterable, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
@@ -92,7 +90,7 @@ class Bench:
         )
 
 
-Turns = Generator[Measurement | Failure | None, None, None]
+Turns = Generator[Measurement | Failure | None]
 """Yields at the end of each turn: the result of a row, or None after a turn that only prepared."""
 
 

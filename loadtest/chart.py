@@ -1,7 +1,5 @@
 """Draws the ratios of the v3 rows as one SVG bar chart, on a logarithmic scale."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Iterator, Sequence
 from html import escape

@@ -1,7 +1,5 @@
 """Sends single HTTP requests, for the setup steps that are not measured."""
 
-from __future__ import annotations
-
 import ssl
 from contextlib import closing
 from http.client import HTTPConnection, HTTPException, HTTPSConnection

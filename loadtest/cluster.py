@@ -1,7 +1,5 @@
 """Runs local clusters of etcd or vard_http, with the same flags for both."""
 
-from __future__ import annotations
-
 import ctypes
 import itertools
 import json

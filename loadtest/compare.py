@@ -8,8 +8,6 @@ The exit status is 1 if a row could not be measured, or if vard_http responded w
 incorrectly.
 """
 
-from __future__ import annotations
-
 import argparse
 import signal
 import sys

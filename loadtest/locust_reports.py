@@ -5,8 +5,6 @@ It prints the tables, and writes OUT/index.html with a chart and links to Locust
 ends the run and still writes them. The exit status is 1 if a run or a request has failed.
 """
 
-from __future__ import annotations
-
 import argparse
 import signal
 import sys

@@ -14,8 +14,6 @@ These users pause, so they show latency and not capacity. `--api v2` or `--api v
 one API. They are FastHttpUsers, because an HttpUser costs far more processor time.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 import random

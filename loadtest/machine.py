@@ -1,7 +1,5 @@
 """Describes the hardware and the software of a run, for the readers of its results."""
 
-from __future__ import annotations
-
 import os
 import platform
 import sqlite3
@@ -37,7 +35,7 @@ def version() -> str:
     command = ["git", "rev-parse", "--short", "HEAD"]
     try:
         commit = subprocess.check_output(command, cwd=ROOT, text=True, stderr=subprocess.DEVNULL)
-    except (OSError, subprocess.CalledProcessError):
+    except OSError, subprocess.CalledProcessError:
         return __version__
     return f"{__version__} (commit {commit.strip()})"
 

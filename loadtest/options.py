@@ -1,7 +1,5 @@
 """The types of command-line options that several commands share."""
 
-from __future__ import annotations
-
 import argparse
 import math
 

@@ -1,7 +1,5 @@
 """Writes Markdown tables, and inserts generated text into a page of the manual."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from pathlib import Path
 

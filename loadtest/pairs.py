@@ -4,8 +4,6 @@ A pair is the measurement of each server in the same round of the same run. The 
 directly after one another, so a drift in the machine's speed cancels out in their ratio.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Reads the CPU and memory usage of processes, and machine details, from /proc."""
 
-from __future__ import annotations
-
 import os
 from contextlib import suppress
 from pathlib import Path

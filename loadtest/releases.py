@@ -38,8 +38,6 @@ def unpack(version: str, directory: Path, part: str = "source") -> Path:
 def extract(path: Path, directory: Path) -> Path:
     """Extracts an archive into `directory`, and returns that."""
     with tarfile.open(path) as archive:
-        # Python 3.11.2 has no filters, and later versions warn without one.
-        archive.extraction_filter = getattr(tarfile, "data_filter", None)
         archive.extractall(directory)
     return directory
 

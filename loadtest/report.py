@@ -1,7 +1,5 @@
 """Generates the tables and the chart of a comparison from its results.json."""
 
-from __future__ import annotations
-
 import argparse
 import math
 import sys

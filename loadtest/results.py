@@ -1,7 +1,5 @@
 """Defines the format of results.json, and selects measurements from it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection
 from pathlib import Path
 

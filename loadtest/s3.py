@@ -1,7 +1,5 @@
 """Runs SeaweedFS as an S3 server on loopback, for the benchmark and the tests of backups."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import shutil

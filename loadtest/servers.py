@@ -1,7 +1,5 @@
 """Finds the programs under test: this checkout of vard_http, and its references."""
 
-from __future__ import annotations
-
 import os
 import re
 import shlex

@@ -4,8 +4,6 @@ A last step gives one key a million revisions. After each step the member is kil
 and one client times single requests. The table is rewritten after each step.
 """
 
-from __future__ import annotations
-
 import argparse
 import signal
 import sys

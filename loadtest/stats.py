@@ -1,7 +1,5 @@
 """Formats the numbers of a report."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from statistics import median
 

@@ -1,7 +1,5 @@
 """Opens thousands of v2 watchers from one thread, using plain sockets and epoll."""
 
-from __future__ import annotations
-
 import resource
 import select
 import socket

@@ -1,7 +1,5 @@
 """Builds and runs the Go program in workloads/, which generates the v3 load."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """Runs the load generator wrk with the Lua scripts in wrk/, and parses its output."""
 
-from __future__ import annotations
-
 import re
 import shutil
 import subprocess

@@ -3,10 +3,9 @@
 `make docs` runs it every time, so the page is not in the repository.
 """
 
-from __future__ import annotations
-
 import inspect
 import re
+from annotationlib import Format, get_annotations
 from collections.abc import Iterator
 from pathlib import Path
 from types import ModuleType
@@ -66,7 +65,7 @@ def _members(name: str, cls: type) -> Iterator[str]:
     for member, value in found.items():
         doc = inspect.getdoc(value)
         if isinstance(value, property):
-            shown = f"{member}: {value.fget.__annotations__['return']}"
+            shown = f"{member}: {get_annotations(value.fget, format=Format.STRING)['return']}"
         elif callable(value) and doc:
             shown = _signature(member, value)
         else:
@@ -79,7 +78,7 @@ def _members(name: str, cls: type) -> Iterator[str]:
 
 def _signature(name: str, value: Any) -> str:
     """Formats a signature on one line, or with one line a parameter if that is too long."""
-    signature = inspect.signature(value)
+    signature = inspect.signature(value, annotation_format=Format.STRING)
     public = [each for each in signature.parameters.values() if each.name != "self"]
     line = name + _plain(str(signature.replace(parameters=public)))
     if len(line) <= _MAX_SIGNATURE_COLUMNS:

@@ -3,8 +3,6 @@
 The text is in configuration_reference.md, and the tables come from the server's own definitions.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import groupby
 from pathlib import Path

@@ -4,8 +4,6 @@ Most use v3 as Kubernetes does. One floods a prefix, one lists everything in a l
 v2. Each connects from a loopback address of its own.
 """
 
-from __future__ import annotations
-
 import contextlib
 import http.client
 import random

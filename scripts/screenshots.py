@@ -4,8 +4,6 @@ Run it with `python -m scripts.screenshots`. Clients read and write for two minu
 is killed and restarted, so that the charts and the election timeline have real content.
 """
 
-from __future__ import annotations
-
 import io
 import re
 import time

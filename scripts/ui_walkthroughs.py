@@ -3,8 +3,6 @@
 Run it with `python -m scripts.ui_walkthroughs`. Each step becomes one frame with a caption.
 """
 
-from __future__ import annotations
-
 import io
 from pathlib import Path
 from typing import Final

@@ -3,8 +3,6 @@
 pytest loads it in every run, so the server is imported only when a test uses a fixture.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Iterator, Sequence

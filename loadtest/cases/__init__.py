@@ -1,7 +1,5 @@
 """What is measured. `GROUPS` lists the rows in the order of the report."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import replace
 

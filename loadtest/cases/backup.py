@@ -3,8 +3,6 @@
 The S3 server runs on the same machine, so its CPU time counts against the backup.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Sequence
 

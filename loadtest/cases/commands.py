@@ -4,8 +4,6 @@ Where etcd has no such command, the nearest job stands in. Each job is a process
 time includes the start.
 """
 
-from __future__ import annotations
-
 import json
 import shlex
 import subprocess

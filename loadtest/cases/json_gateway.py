@@ -1,7 +1,5 @@
 """This group measures v3's JSON gateway under wrk, with as many keys and bytes as for v2."""
 
-from __future__ import annotations
-
 import json
 import os
 from base64 import b64encode

@@ -1,7 +1,5 @@
 """Runs the simulated users of locustfile.py, without Locust's web UI."""
 
-from __future__ import annotations
-
 import csv
 import importlib.util
 import math

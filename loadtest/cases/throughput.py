@@ -1,7 +1,5 @@
 """Measures a cluster's throughput and CPU time under wrk."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 from typing import NamedTuple

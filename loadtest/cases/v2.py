@@ -1,7 +1,5 @@
 """These groups measure the v2 API: its throughput under wrk, and many watchers of one key."""
 
-from __future__ import annotations
-
 import socket
 import time
 from collections.abc import Sequence

@@ -3,8 +3,6 @@
 The Go program in workloads/ generates the load of each row, which it calls a cell.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator, Sequence
 from functools import partial

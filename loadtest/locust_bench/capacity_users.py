@@ -8,8 +8,6 @@ The users write requests to a socket. Even a FastHttpUser costs as much processo
 a request as a whole cluster, so it would measure the capacity of Locust.
 """
 
-from __future__ import annotations
-
 import json
 import random
 import socket

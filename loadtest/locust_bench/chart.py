@@ -1,7 +1,5 @@
 """Draws the three servers on one disk as an SVG bar chart, with a panel for each API and figure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from html import escape
 from statistics import median

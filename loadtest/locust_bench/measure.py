@@ -1,7 +1,5 @@
 """Runs Locust once against a new cluster, and computes the figures of that run."""
 
-from __future__ import annotations
-
 import math
 import tempfile
 from collections.abc import Sequence

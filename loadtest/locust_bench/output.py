@@ -1,7 +1,5 @@
 """Writes the page of the Locust benchmark, its charts, and the same tables as Markdown."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from html import escape

@@ -1,7 +1,5 @@
 """Lists the servers and the loads of the Locust benchmark, and the order of its runs."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from itertools import product

@@ -5,8 +5,6 @@ changes with the latencies of requests. The processor time is read here because 
 when the measurement begins and ends.
 """
 
-from __future__ import annotations
-
 import os
 import time
 from pathlib import Path

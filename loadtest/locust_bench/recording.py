@@ -1,7 +1,5 @@
 """Defines what recorder.py, inside Locust, passes to measure.py."""
 
-from __future__ import annotations
-
 import msgspec
 
 

@@ -1,7 +1,5 @@
 """Arranges the results of the Locust benchmark in tables, for the terminal and for the page."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
 from operator import attrgetter

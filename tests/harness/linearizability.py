@@ -17,26 +17,19 @@ twice. Linearizability is local, so each object (key) is searched on its own.
     assert check(history, initial=0, step=step) is None
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Hashable, Iterable, Sequence
-from typing import Generic, TypeVar
 
 from msgspec import Struct
 
-State = TypeVar("State", bound=Hashable)
-Input = TypeVar("Input")
-Output = TypeVar("Output")
-
-Step = Callable[[State, Input, Output | None], tuple[bool, State]]
+type Step[State, Input, Output] = Callable[[State, Input, Output | None], tuple[bool, State]]
 """A step function returns whether `output` is a valid response in this state, and the next state.
 
 An operation without a response has the output None, which every state allows.
 """
 
 
-class Operation(Struct, Generic[Input, Output], frozen=True):
+class Operation[Input, Output](Struct, frozen=True):
     """Records one client operation on the object `key`. All times come from one clock.
 
     `returned` is None if the outcome is unknown, as after a timeout or a broken connection. Such an
@@ -51,7 +44,7 @@ class Operation(Struct, Generic[Input, Output], frozen=True):
     output: Output | None
 
 
-class Counterexample(Struct, Generic[Input, Output], frozen=True):
+class Counterexample[Input, Output](Struct, frozen=True):
     """Shows why the history of `key` is not linearizable.
 
     `explained` is the longest valid order that was found, and `stuck` cannot follow it.
@@ -66,7 +59,7 @@ class Undecided(Exception):
     """The search exceeded its state limit."""
 
 
-def check(
+def check[Input, Output, State: Hashable](
     operations: Iterable[Operation[Input, Output]],
     initial: State,
     step: Step[State, Input, Output],
@@ -86,7 +79,7 @@ def check(
     return None
 
 
-class _Search(Generic[State, Input, Output]):
+class _Search[State: Hashable, Input, Output]:
     """Searches the history of one object by backtracking.
 
     Invocations and returns form a linked list in time order, and an operation is unlinked once it

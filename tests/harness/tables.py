@@ -3,8 +3,6 @@
 Routes and RPCs exist only once a member has wired its parts together, so this module starts one.
 """
 
-from __future__ import annotations
-
 import asyncio
 import functools
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """The one timeout that tests use when they wait for something to happen."""
 
-from __future__ import annotations
-
 from typing import Final
 
 TIMEOUT_SECONDS: Final = 60.0

@@ -3,8 +3,6 @@
 Each test compares the CPU time of a small input with that of one GROWTH times as large.
 """
 
-from __future__ import annotations
-
 import contextlib
 import gc
 import time

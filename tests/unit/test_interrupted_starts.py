@@ -1,7 +1,5 @@
 """A signal ends a command cleanly at any point of its start, even during the imports."""
 
-from __future__ import annotations
-
 import asyncio
 import signal
 import subprocess

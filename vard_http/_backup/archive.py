@@ -13,7 +13,7 @@ from contextlib import contextmanager
 from hashlib import sha256
 from itertools import chain
 from pathlib import Path
-from typing import BinaryIO, Final, Protocol, TypeVar
+from typing import BinaryIO, Final, Protocol
 
 import msgspec
 
@@ -36,8 +36,6 @@ from vard_http._statemachine.v2.tree import walk
 from vard_http._storage.opening import is_in_data_directory
 from vard_http._util.files import atomic_write
 from vard_http._util.sizes import MAX_MESSAGE_BYTES
-
-T = TypeVar("T")
 
 SUFFIX: Final = ".backup"
 MAGIC: Final = b"vard-http backup\n"
@@ -74,14 +72,12 @@ class Header(msgspec.Struct, frozen=True, omit_defaults=True):
     """A scheduled backup's member has begun no other since this time, which exposes a clone's."""
 
 
-def write_archive(header: Header, chunks: Iterable[bytes]) -> Generator[bytes, None, None]:
+def write_archive(header: Header, chunks: Iterable[bytes]) -> Generator[bytes]:
     """Yields the bytes of a backup file in parts."""
     return write_frames(MAGIC, header, chunks)
 
 
-def write_frames(
-    magic: bytes, header: msgspec.Struct, chunks: Iterable[bytes]
-) -> Generator[bytes, None, None]:
+def write_frames(magic: bytes, header: msgspec.Struct, chunks: Iterable[bytes]) -> Generator[bytes]:
     checksum = sha256()
     beginning = magic + _frame(msgspec.msgpack.encode(header))
     terminator = _frame(b"")
@@ -103,7 +99,7 @@ class FrameReader:
         self._sha256 = sha256()
         self.checksum = ""
 
-    def read_header(self, magic: bytes, what: str, header_type: type[T], max_version: int) -> T:
+    def read_header[T](self, magic: bytes, what: str, header_type: type[T], max_version: int) -> T:
         """Reads and returns the file's header.
 
         Raises TransferError unless the file is `what`, in a known version.
@@ -119,7 +115,7 @@ class FrameReader:
             )
         return self.decode(frame, header_type)
 
-    def decode(self, frame: bytes, frame_type: type[T]) -> T:
+    def decode[T](self, frame: bytes, frame_type: type[T]) -> T:
         try:
             return msgspec.msgpack.decode(frame, type=frame_type)
         except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:

@@ -2,13 +2,10 @@
 
 from collections.abc import Callable, Iterable
 from http import HTTPStatus
-from typing import TypeVar
 
 from vard_http._backup.errors import TransferError
 from vard_http.client import ApiError, Client, ClientError
 from vard_http.client.requests import get_request
-
-T = TypeVar("T")
 
 
 class NoBackupEndpoint(TransferError):
@@ -19,7 +16,7 @@ class NoBackupEndpoint(TransferError):
         self.endpoint = endpoint
 
 
-def download_backup(client: Client, save: Callable[[Iterable[bytes]], T]) -> T:
+def download_backup[T](client: Client, save: Callable[[Iterable[bytes]], T]) -> T:
     """Downloads a backup from the first working endpoint. Raises TransferError, OSError."""
     reasons = []
     statuses = {}

@@ -57,9 +57,7 @@ def _subtree_parts(replica: ServerReplica, top: bytes) -> Iterator[bytes]:
     return subtree.encode(rows, store.index)
 
 
-async def backup_parts(
-    replica: ServerReplica, previous_ns: int = 0
-) -> Generator[bytes, None, None]:
+async def backup_parts(replica: ServerReplica, previous_ns: int = 0) -> Generator[bytes]:
     """Returns the parts of a backup file of the current state. Each step needs the storage idle."""
     await flush_history(replica)
     machine = replica.machine

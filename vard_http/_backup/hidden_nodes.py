@@ -75,7 +75,7 @@ async def _paths_in_events(server: HttpServer) -> list[bytes] | None:
             body += await read_start(response, math.inf)
         try:
             node = msgspec.json.decode(body, type=_Event).node
-        except (msgspec.DecodeError, UnicodeDecodeError):
+        except msgspec.DecodeError, UnicodeDecodeError:
             return None
         if node.modified_index <= index or "\N{REPLACEMENT CHARACTER}" in node.key:
             return None

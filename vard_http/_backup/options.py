@@ -7,7 +7,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from itertools import pairwise
 from pathlib import Path
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 import click
 
@@ -19,7 +19,6 @@ from vard_http._util.mistyped import describe_mistyped_path
 from vard_http._util.user_text import NOT_UTF8, password_in
 from vard_http.client import Tls
 
-ClientT = TypeVar("ClientT")
 CommandFunction = Callable[..., None]
 
 REQUEST_TIMEOUT_SECONDS: Final = 60.0
@@ -161,7 +160,7 @@ class ConnectionOptions:
             return Tls(self.ca_file, self.cert_file, self.key_file, verify=self.verifies_server)
         return None
 
-    def make_client(
+    def make_client[ClientT](
         self, client_class: Callable[..., ClientT], url: str | Sequence[str], login: Login | None
     ) -> ClientT:
         """Returns a client for one URL or several. Raises TransferError for invalid options."""

@@ -1,16 +1,14 @@
 """Lets an option that takes a number of seconds also take a duration, such as `5s` or `1h30m`."""
 
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 
 from vard_http._gocompat.govalues import parse_duration
 from vard_http._util.units import NANOSECONDS_PER_SECOND
 
-T = TypeVar("T")
 
-
-class Seconds(click.ParamType[T]):
+class Seconds[T](click.ParamType[T]):
     """Converts a duration to seconds, and leaves the rest to the type `number`.
 
     That type checks the range. If it is one of integers, it rejects `500ms`: rounding would make

@@ -2,11 +2,9 @@
 
 import copy
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import click
-
-F = TypeVar("F", bound=Callable[..., Any])
 
 CONNECTION_OPTIONS: Final[Mapping[str, Sequence[str]]] = {
     "endpoints": ("endpoint",),
@@ -36,12 +34,14 @@ class OptionWithKeptSpellings(click.Option):
         return click.Option.get_help_record(shown, ctx)
 
 
-def option_with_kept(*names: str, kept: Sequence[str], **settings: Any) -> Callable[[F], F]:
+def option_with_kept[F: Callable[..., Any]](
+    *names: str, kept: Sequence[str], **settings: Any
+) -> Callable[[F], F]:
     """Works like `click.option`. The help leaves out those of the `names` that are in `kept`."""
     return click.option(*names, cls=OptionWithKeptSpellings, kept=kept, **settings)
 
 
-def connection_option(
+def connection_option[F: Callable[..., Any]](
     name: str, parameter: str, prefix: str = "", **settings: Any
 ) -> Callable[[F], F]:
     """Declares one of CONNECTION_OPTIONS in all its spellings, after a `prefix` such as "from-"."""

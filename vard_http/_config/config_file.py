@@ -6,14 +6,14 @@ string that the flag would have, so that a file and the equivalent flags give th
 
 from collections.abc import Mapping
 from pathlib import Path
-from typing import Final, TypeAlias
+from typing import Final
 
 from vard_http._config.go_yaml import Node, Scalar, Section, is_empty, parse_documents
 from vard_http._config.near_misses import NEVER_EMPTY
 from vard_http._config.setting import DURATION, TEXT, RawValue, Setting, verification_error
 from vard_http._config.table import FILE_SETTINGS, hint
 
-Layout: TypeAlias = Mapping[str, "str | Layout | None"]
+type Layout = Mapping[str, str | Layout | None]
 """Maps each key to the name of a setting, to a section, or to None if it means nothing."""
 
 _TLS_KEYS: Final = (

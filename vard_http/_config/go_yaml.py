@@ -41,7 +41,7 @@ class Scalar:
 class Section:
     """Holds the entries of a mapping in order. A key may occur more than once."""
 
-    entries: list[tuple[str, "Node"]]
+    entries: list[tuple[str, Node]]
 
 
 Node = Scalar | Section | list["Node"]

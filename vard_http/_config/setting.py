@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 from types import MappingProxyType
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final
 
 from vard_http._config.log.rotation import parse_log_rotation
 from vard_http._config.near_misses import check_bare_duration, check_meaning
@@ -23,8 +23,6 @@ from vard_http._gocompat.host_port import split_host_port
 from vard_http._util.invisible import describe_invisible
 from vard_http._util.mistyped import is_quoted
 from vard_http._util.units import NANOSECONDS_PER_SECOND
-
-T = TypeVar("T")
 
 FLAG_SYNTAX_EXIT_CODE: Final = 2
 """Go's flag package exits with this status when it cannot parse the command line."""
@@ -58,7 +56,7 @@ def verification_error(reason: str, exit_code: int = 1) -> ConfigError:
 
 
 @dataclass(frozen=True, slots=True)
-class Kind(Generic[T]):
+class Kind[T]:
     """Describes one type of value, such as a duration or a list of URLs.
 
     - `parse` converts a flag's value, and raises ValueError with etcd's message.

@@ -14,7 +14,7 @@ import socket
 import ssl
 from collections import deque
 from collections.abc import Callable, Iterable
-from typing import Any, Final, TypeAlias, TypeVar
+from typing import Any, Final
 from urllib.parse import SplitResult, unquote, urlsplit
 
 from vard_http._util import system
@@ -25,18 +25,17 @@ FALLBACK_DELAY_SECONDS: Final = 0.3
 KEEPALIVE: Final = system.keepalive_options(idle_seconds=10, interval_seconds=5, probes=3)
 """With these options the kernel detects within about 25 s that the host of a long poll is gone."""
 
-_AddressInfo: TypeAlias = tuple[socket.AddressFamily, socket.SocketKind, int, str, Any]
-_Protocol = TypeVar("_Protocol", bound=asyncio.Protocol)
+type _AddressInfo = tuple[socket.AddressFamily, socket.SocketKind, int, str, Any]
 
 
-async def create_connection(
-    make_protocol: Callable[[], _Protocol],
+async def create_connection[Protocol: asyncio.Protocol](
+    make_protocol: Callable[[], Protocol],
     host: str,
     port: int,
     tls: ssl.SSLContext | None,
     tcp_timeout: float | None = None,
     options: Iterable[tuple[int, int, int]] = (),
-) -> tuple[asyncio.Transport, _Protocol]:
+) -> tuple[asyncio.Transport, Protocol]:
     """Does what the event loop's method of this name does, on a socket from `connect`.
 
     `tcp_timeout` limits the time between name resolution and the TLS handshake. Each of `options`

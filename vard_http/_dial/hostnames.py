@@ -5,7 +5,7 @@ OpenSSL is stricter: it rejects `*.etcd` for `m1.etcd`, and a wildcard for a lab
 
 import ipaddress
 from collections.abc import Mapping
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from vard_http._util.escapes import escape_name
 
@@ -15,7 +15,7 @@ _ABBREVIATIONS: Final = {
     "organizationalUnitName": "OU",
 }
 
-Certificate: TypeAlias = Mapping[str, Any]
+type Certificate = Mapping[str, Any]
 """A Certificate is what `ssl.SSLObject.getpeercert()` returns. It is empty if there is none."""
 
 

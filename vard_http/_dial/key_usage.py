@@ -23,7 +23,7 @@ def client_usage_problem(content: bytes) -> str:
     with warnings.catch_warnings(action="ignore"):
         try:
             extensions = x509.load_der_x509_certificate(block.der).extensions
-        except (ValueError, x509.InvalidVersion, x509.DuplicateExtension):
+        except ValueError, x509.InvalidVersion, x509.DuplicateExtension:
             return ""
     for usage in (extension.value for extension in extensions):
         if isinstance(usage, x509.KeyUsage) and not (

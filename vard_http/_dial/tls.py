@@ -4,12 +4,12 @@ import os
 import pathlib
 import ssl
 from dataclasses import dataclass
-from typing import Final, TypeAlias
+from typing import Final
 
 from vard_http._dial.tls_context import ClientContext, load_authorities, load_key_pair
 from vard_http._dial.tls_errors import OwnFiles
 
-Path: TypeAlias = str | os.PathLike[str]
+type Path = str | os.PathLike[str]
 
 
 @dataclass(frozen=True, slots=True)

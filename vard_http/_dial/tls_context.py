@@ -1,7 +1,7 @@
 """Builds ssl contexts that accept the files and the servers that Go programs accept.
 
-Clients and members both use it. Unlike `ssl.create_default_context`, it verifies certificates in
-the same way on every version of Python, without the strict X.509 checks that 3.13 enables.
+Clients and members both use it. Unlike `ssl.create_default_context`, it verifies certificates
+without the strict X.509 checks.
 """
 
 import contextlib
@@ -9,7 +9,7 @@ import os
 import pathlib
 import ssl
 from collections.abc import Callable, Iterator
-from typing import Any, Final, Self, TypeAlias, cast
+from typing import Any, Final, Self, cast
 
 from vard_http._dial import pem
 from vard_http._dial.hostnames import describe_certificate, is_valid_for
@@ -21,8 +21,8 @@ from vard_http._dial.tls_errors import (
 )
 from vard_http._util import system
 
-Path: TypeAlias = str | os.PathLike[str]
-Session: TypeAlias = ssl.SSLObject | ssl.SSLSocket
+type Path = str | os.PathLike[str]
+type Session = ssl.SSLObject | ssl.SSLSocket
 
 _HOSTNAME_MISMATCH: Final = 62  # This is OpenSSL's X509_V_ERR_HOSTNAME_MISMATCH.
 

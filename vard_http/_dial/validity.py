@@ -58,7 +58,7 @@ def _parse(der: bytes) -> Validity | None:
         try:
             certificate = x509.load_der_x509_certificate(der)
             attributes = [(each.rfc4514_attribute_name, each.value) for each in certificate.subject]
-        except (ValueError, x509.InvalidVersion):
+        except ValueError, x509.InvalidVersion:
             return None
     subject = ",".join(f"{name}={value!s}" for name, value in attributes if name in _SHOWN_NAMES)
     period = certificate.not_valid_before_utc, certificate.not_valid_after_utc

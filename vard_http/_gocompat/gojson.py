@@ -32,10 +32,10 @@ _TRAILING_COMMA_ERRORS: Final = {
         "invalid character ']' looking for beginning of value"
     ),
 }
-"""Python 3.13 and later report a trailing comma, where Go reports the bracket after it."""
+"""Python reports a trailing comma, where Go reports the bracket after it."""
 
 _MAX_DEPTH: Final = 10_000
-"""This is Go's limit. Python 3.14 can exceed it; earlier versions raise RecursionError sooner."""
+"""This is Go's limit. Python's depends on the size of the stack."""
 
 _STRING_OR_BRACKET: Final = re.compile(r'"(?:[^"\\]++|\\.)*+"?|[\[\]{}]')
 

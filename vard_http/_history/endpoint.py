@@ -139,7 +139,7 @@ def _parse_query(body: bytes) -> HistoryQuery | None:
     """Returns the query, or None if it is invalid."""
     try:
         query = msgspec.json.decode(body, type=HistoryQuery)
-    except (msgspec.DecodeError, RecursionError, ValueError):
+    except msgspec.DecodeError, RecursionError, ValueError:
         return None
     if query.api == V2:
         # v2's permissions must not open v3's keys.

@@ -73,7 +73,7 @@ async def _respond(eraser: HistoryEraser, service: Service, request: Request) ->
         return message_response(415, "The Content-Type must be application/json")
     try:
         prefix = msgspec.json.decode(request.body, type=_PurgeRequest).prefix
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+    except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
         return message_response(
             400, 'The body must be JSON: {"prefix": "IN BASE64, or empty for all"}'
         )

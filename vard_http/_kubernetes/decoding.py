@@ -71,7 +71,7 @@ def dig_list(document: Any, *path: str) -> list[Document]:
 def _parse_json(text: bytes) -> Any:
     try:
         return msgspec.json.decode(text)
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+    except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
         raise ValueError("its JSON is invalid") from None
 
 

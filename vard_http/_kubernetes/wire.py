@@ -43,7 +43,7 @@ def read_fields(message: bytes) -> Iterator[tuple[int, int | bytes]]:
 def _read_varint(message: bytes, position: int) -> tuple[int, int]:
     try:
         return read_varint(message, position)
-    except (IndexError, DecodeError):
+    except IndexError, DecodeError:
         raise ValueError("its protobuf has an invalid number") from None
 
 

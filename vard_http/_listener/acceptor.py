@@ -71,7 +71,7 @@ class Acceptor:
         for _ in range(max(1, self._get_max_count())):
             try:
                 connection, address = self._listening.accept()
-            except (BlockingIOError, ConnectionAbortedError):
+            except BlockingIOError, ConnectionAbortedError:
                 return
             except OSError as error:
                 log.error("cannot accept connections", error=str(error))

@@ -48,14 +48,14 @@ class Gate:
         for connection in list(self._waiting):
             connection.abort()
 
-    def add(self, connection: "_WaitingConnection") -> None:
+    def add(self, connection: _WaitingConnection) -> None:
         self._waiting[connection] = None
         if self._make_protocol is not None:  # It has opened since the protocol was made.
             connection.hand_over(self._make_protocol)
         elif len(self._waiting) > self._max_waiting:
             next(iter(self._waiting)).abort()
 
-    def remove(self, connection: "_WaitingConnection") -> None:
+    def remove(self, connection: _WaitingConnection) -> None:
         self._waiting.pop(connection, None)
 
 

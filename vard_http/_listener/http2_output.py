@@ -38,7 +38,7 @@ class Stream(msgspec.Struct, eq=False, gc=False):
     unsent_bytes: int = 0
     unread_seconds: float = 0.0
     """The connection adds up how long the client has left the window closed on unsent data."""
-    queue: "deque[_QueueItem] | tuple[()]" = ()
+    queue: deque[_QueueItem] | tuple[()] = ()
     """Holds what flow control has delayed. Most streams never need a deque."""
     cancelled: bool = False
     """True if the client has reset the stream. Its earlier events may not be handled yet."""

@@ -34,7 +34,7 @@ class BoundSocket(NamedTuple):
     secure: bool
     urls: tuple[str, ...] = ()
     """The socket was bound for these URLs. They have the actual port in place of a port 0."""
-    early: "tuple[Gate, Listener] | None" = None
+    early: tuple[Gate, Listener] | None = None
     """If the socket accepts connections already, `serve` opens this gate and uses this listener."""
 
 

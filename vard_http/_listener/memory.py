@@ -78,8 +78,6 @@ UnreadStreams = Callable[[], Iterable[tuple[int, Callable[[], None]]]]
 class _Usage(msgspec.Struct):
     """Records the memory of one connection. Times are seconds on the event loop's clock."""
 
-    loop: asyncio.AbstractEventLoop
-    """It is kept because `get_running_loop` makes a system call in Python 3.11."""
     size: int = 0
     backlog: int = 0
     """Counts the part of `size` that waits for the client rather than for this member."""
@@ -220,10 +218,10 @@ class MemoryBudget:
             return False
         usage = self._usage.get(connection)
         if usage is None:
-            usage = self._usage[connection] = _Usage(asyncio.get_running_loop(), address=address)
+            usage = self._usage[connection] = _Usage(address=address)
         if usage.closing:
             return True
-        loop = usage.loop
+        loop = asyncio.get_running_loop()
         if progressed or not usage.backlog:
             usage.last_progress = loop.time()
         self._resize(usage, size, size - server_bytes)

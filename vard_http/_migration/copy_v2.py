@@ -441,7 +441,7 @@ class V2Copier:
             call = keys.make_directory(key, ttl=ttl, prev_exist=True)
         try:
             result = await send(call)
-        except (errors.OutcomeUnknown, errors.RaftInternal):
+        except errors.OutcomeUnknown, errors.RaftInternal:
             self.problems[step.path] = Problem.TTL_REPLACED
             raise
         answered = clocks.monotonic()

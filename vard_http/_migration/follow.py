@@ -10,7 +10,7 @@ import sys
 from collections.abc import Callable, Sequence
 from contextlib import closing, suppress
 from queue import Empty
-from typing import Final, TypeVar
+from typing import Final
 
 from vard_http._backup.errors import TransferError
 from vard_http._backup.status import print_status
@@ -20,8 +20,6 @@ from vard_http._util import clocks, threads
 from vard_http._util.formatting import pluralize
 from vard_http.client import Client, ClientError, Item, Result, Watch, errors
 from vard_http.client._tree import is_within, text_of
-
-T = TypeVar("T")
 
 _POLL_INTERVAL_SECONDS: Final = 1.0
 """The interval between checks for due TTLs, and between retries during an outage."""
@@ -159,7 +157,7 @@ def follow_changes(copier: V2Copier) -> list[str]:
         status.show_problems()  # the error names only the first few
 
 
-def _retry_while_unavailable(function: Callable[..., T], *arguments: object) -> T:
+def _retry_while_unavailable[T](function: Callable[..., T], *arguments: object) -> T:
     """Calls `function` and returns its result, retrying for as long as a server is unavailable."""
     is_retry = False
     while True:

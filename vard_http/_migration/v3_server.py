@@ -6,7 +6,7 @@ from dataclasses import replace
 from functools import cached_property, partial
 from http import HTTPStatus
 from itertools import chain
-from typing import Any, BinaryIO, Final, TypeVar
+from typing import Any, BinaryIO, Final
 
 from vard_http._util import clocks
 from vard_http.client import ApiError
@@ -23,8 +23,6 @@ from vard_http.client.v3.messages import (
     read_stream_message,
     rpc_call,
 )
-
-T = TypeVar("T")
 
 _SMALLEST_KEY: Final = b"\0"
 _NO_RANGE_END: Final = b"\0"
@@ -57,7 +55,7 @@ class V3Server:
         """Calls a method and returns its response. Raises Refused, V3Missing and ClientError."""
         return self.call(rpc_call(path, message))
 
-    def call(self, call: Call[T]) -> T:
+    def call[T](self, call: Call[T]) -> T:
         """Sends a call and returns its result. Raises the errors of `rpc` and of the call.
 
         While the server rejects the call as overloaded, it is repeated at growing intervals.
@@ -141,7 +139,7 @@ class V3Server:
         return self.call(keys.read_page(_SMALLEST_KEY, b"", 0)).revision
 
 
-def _read_response(call: Call[T], response: Response) -> T:
+def _read_response[T](call: Call[T], response: Response) -> T:
     """Reads a call's response. A proxy reports its own limits with a status and no JSON."""
     if response.status in _LIMIT_MESSAGES and not response.body.startswith(b"{"):
         raise Refused(_LIMIT_MESSAGES[HTTPStatus(response.status)], UNKNOWN)

@@ -32,7 +32,7 @@ def switch_protocol(transport: asyncio.Transport, protocol: asyncio.Protocol) ->
 class Connection(asyncio.Protocol):
     """Sends the handshake, checks the response, and passes all further bytes to `on_data`."""
 
-    def __init__(self, request: bytes, on_data: Callable[["Connection", bytes], None]) -> None:
+    def __init__(self, request: bytes, on_data: Callable[[Connection, bytes], None]) -> None:
         loop = asyncio.get_running_loop()
         self._request = request
         self._on_data = on_data

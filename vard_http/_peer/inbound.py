@@ -43,7 +43,7 @@ class HandshakeGuard:
         """The open connections that have completed a handshake."""
         self.streams = IncomingStreams()
 
-    def add_pending(self, connection: "PeerListener") -> None:
+    def add_pending(self, connection: PeerListener) -> None:
         """Tracks a new connection. If too many are pending, it aborts the oldest one."""
         self._pending[connection] = None
         if len(self._pending) > MAX_PENDING_HANDSHAKES:
@@ -51,7 +51,7 @@ class HandshakeGuard:
             self.remove_pending(oldest)
             oldest.abort()
 
-    def remove_pending(self, connection: "PeerListener") -> None:
+    def remove_pending(self, connection: PeerListener) -> None:
         """Stops tracking a connection that has been identified or closed."""
         self._pending.pop(connection, None)
 

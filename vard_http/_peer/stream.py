@@ -44,7 +44,7 @@ class Bursts:
     They may all share one link, on which heartbeats wait behind the bytes of every stream.
     """
 
-    def __init__(self, streams: Callable[[], Collection["OutgoingStream"]]) -> None:
+    def __init__(self, streams: Callable[[], Collection[OutgoingStream]]) -> None:
         self._streams = streams
         self._max_bytes = 0
 
@@ -58,7 +58,7 @@ class Bursts:
         half = MIN_WINDOW_BYTES + self._max_bytes // 2
         return any(stream.in_flight_bytes > half for stream in self._streams())
 
-    def limit(self, sender: "OutgoingStream", *, is_forwarding: bool) -> int:
+    def limit(self, sender: OutgoingStream, *, is_forwarding: bool) -> int:
         """Returns how many bytes `sender` may have in flight during a burst. It may be negative.
 
         Followers may all forward proposals at the same moment, so they divide the limit. Only if

@@ -16,7 +16,7 @@ import json
 import re
 from binascii import a2b_base64, b2a_base64
 from collections.abc import Callable, Sequence
-from typing import Any, Final, NoReturn, TypeVar
+from typing import Any, Final, NoReturn
 
 from vard_http._gocompat.encoding import json_string
 from vard_http._gocompat.gojson import GoJsonError, decode_value, to_go_error, type_mismatch
@@ -89,10 +89,7 @@ def read_value(
     return value, end
 
 
-M = TypeVar("M", bound=Message)
-
-
-def parse(message: type[M], text: str, start: int = 0) -> tuple[M, int]:
+def parse[M: Message](message: type[M], text: str, start: int = 0) -> tuple[M, int]:
     """Parses the message at `start`, and returns it with its end. Raises GoJsonError.
 
     An empty text is the default message.
@@ -101,7 +98,7 @@ def parse(message: type[M], text: str, start: int = 0) -> tuple[M, int]:
     return from_json(message, value), end
 
 
-def from_json(message: type[M], value: object, depth: int = MAX_DEPTH) -> M:
+def from_json[M: Message](message: type[M], value: object, depth: int = MAX_DEPTH) -> M:
     """Converts a parsed JSON value to a message. null is the default message. Raises GoJsonError.
 
     The log may hold the request in its protobuf form, which must decode to the same

@@ -114,7 +114,7 @@ def _leading_fields(message: bytes) -> dict[int, bytes]:
         try:
             tag, position = read_varint(message, position)
             size, start = read_varint(message, position)
-        except (IndexError, DecodeError):
+        except IndexError, DecodeError:
             break
         number, wire_type = divmod(tag, 8)  # The wire type is in the lowest three bits.
         position = start + size
@@ -127,7 +127,7 @@ def _leading_fields(message: bytes) -> dict[int, bytes]:
 def _describe_json(value: bytes) -> StoredObject | None:
     try:
         parsed = msgspec.json.decode(value, type=_JsonObject)
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+    except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
         return None
     metadata = parsed.metadata
     return _named("json", parsed.api_version, parsed.kind, metadata.namespace, metadata.name)

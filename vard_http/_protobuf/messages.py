@@ -162,7 +162,7 @@ class RequestOp(Message):
     request_range: Annotated[RangeRequest | None, 1] = None
     request_put: Annotated[PutRequest | None, 2] = None
     request_delete_range: Annotated[DeleteRangeRequest | None, 3] = None
-    request_txn: "Annotated[TxnRequest | None, 4]" = None
+    request_txn: Annotated[TxnRequest | None, 4] = None
 
 
 class ResponseOp(Message):
@@ -173,7 +173,7 @@ class ResponseOp(Message):
     response_range: Annotated[RangeResponse | None, 1] = None
     response_put: Annotated[PutResponse | None, 2] = None
     response_delete_range: Annotated[DeleteRangeResponse | None, 3] = None
-    response_txn: "Annotated[TxnResponse | None, 4]" = None
+    response_txn: Annotated[TxnResponse | None, 4] = None
 
 
 class Compare(Message):

@@ -7,13 +7,11 @@ other requests and word the errors.
 
 import functools
 import re
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import msgspec
 
 from vard_http._protobuf.protobuf import Message, fields
-
-M = TypeVar("M", bound=Message)
 
 MAX_CHARACTERS: Final = 4096
 """For longer values, the pattern costs more than it saves."""
@@ -27,7 +25,7 @@ _VALUE_PATTERNS: Final = {
 }
 
 
-def parse(message: type[M], text: str, start: int = 0) -> tuple[M, int] | None:
+def parse[M: Message](message: type[M], text: str, start: int = 0) -> tuple[M, int] | None:
     """Returns the message at `start` with its end, or None unless it is plain and valid."""
     if len(text) - start > MAX_CHARACTERS:
         return None

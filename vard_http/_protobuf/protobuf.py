@@ -23,7 +23,7 @@ import functools
 import types
 import typing
 from collections.abc import Callable, Collection, Sequence
-from typing import Annotated, Any, ClassVar, Final, NamedTuple, TypeVar, Union, get_args, get_origin
+from typing import Annotated, Any, ClassVar, Final, NamedTuple, Union, get_args, get_origin
 
 import msgspec
 
@@ -265,10 +265,8 @@ _encoders: Final = _Generated(_encoder_source)
 
 # Decoding.
 
-M = TypeVar("M", bound=Message)
 
-
-def decode(message: type[M], data: bytes, max_fields: int = 0) -> M:
+def decode[M: Message](message: type[M], data: bytes, max_fields: int = 0) -> M:
     """Decodes `data` and skips unknown fields. Raises DecodeError.
 
     `max_fields` includes nested fields, and 0 means no limit. A field can be as small as two bytes
@@ -280,7 +278,7 @@ def decode(message: type[M], data: bytes, max_fields: int = 0) -> M:
         try:
             decoded: M = _ordered_decoders[message](data, 0, len(data), MAX_DEPTH)
             return decoded
-        except (DecodeError, IndexError):
+        except DecodeError, IndexError:
             pass  # The general decoder accepts the input, or describes what is wrong with it.
     try:
         return _decode(message, data, 0, len(data), MAX_DEPTH, budget)
@@ -371,7 +369,7 @@ class _FieldBudget:
             raise TooManyFields("proto: too many fields")
 
 
-def _decode(
+def _decode[M: Message](
     message: type[M],
     data: bytes,
     position: int,

@@ -10,7 +10,7 @@ import json
 import re
 from binascii import a2b_base64
 from decimal import Decimal
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from vard_http._gocompat.gojson import GoJsonError
 from vard_http._protobuf.jsonpb import (
@@ -23,8 +23,6 @@ from vard_http._protobuf.jsonpb import (
     skip_whitespace,
 )
 from vard_http._protobuf.protobuf import MAX_DEPTH, Field, Message, is_message
-
-M = TypeVar("M", bound=Message)
 
 _NUMBER: Final = re.compile(r"-?(0|[1-9][0-9]{0,39})(\.[0-9]{1,40})?([eE][+-]?[0-9]{1,3})?")
 """Matches a JSON number. The digits are limited, so that converting it is cheap."""
@@ -55,7 +53,7 @@ _decoder: Final = json.JSONDecoder(
 )
 
 
-def parse(message: type[M], text: str, start: int = 0) -> tuple[M, int]:
+def parse[M: Message](message: type[M], text: str, start: int = 0) -> tuple[M, int]:
     """Parses the message at `start`, and returns it with its end. Raises GoJsonError.
 
     An empty text is the default message.
@@ -66,7 +64,7 @@ def parse(message: type[M], text: str, start: int = 0) -> tuple[M, int]:
     return _read_message(message, value, MAX_DEPTH), end
 
 
-def _read_message(message: type[M], value: object, depth: int) -> M:
+def _read_message[M: Message](message: type[M], value: object, depth: int) -> M:
     if not depth:
         raise GoJsonError("proto: exceeded max recursion depth")
     if not isinstance(value, _Object):

@@ -9,8 +9,6 @@ Each step follows from the membership alone (`_replica.cluster.succession`), so 
 continues.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Iterator

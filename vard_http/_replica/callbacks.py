@@ -7,23 +7,22 @@ Proposals and reads complete through plain callbacks, which cost less per reques
 import asyncio
 from collections.abc import Callable
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 from vard_http._replica.errors import ReplicaError
 from vard_http._util.logger import Logger
 
 log = Logger("node")
 
-T = TypeVar("T")
 
-OutcomeCallback = Callable[[T | ReplicaError], None]
+type OutcomeCallback[T] = Callable[[T | ReplicaError], None]
 """Receives the state machine's outcome for a command, or the reason why it is unknown."""
 
 Callback = OutcomeCallback[Any]
 """An OutcomeCallback inside the replica, to which outcomes are opaque."""
 
 
-def run_callback(done: Callable[[T], None], outcome: T) -> None:
+def run_callback[T](done: Callable[[T], None], outcome: T) -> None:
     """Calls `done` with `outcome`, and logs any exception instead of raising it."""
     try:
         done(outcome)

@@ -54,7 +54,7 @@ class Histogram:
         self.total += value
 
     @classmethod
-    def merged(cls, bounds: Sequence[float], histograms: Iterable["Histogram"]) -> Self:
+    def merged(cls, bounds: Sequence[float], histograms: Iterable[Histogram]) -> Self:
         """Returns the sum of `histograms`, each of whose bounds must include all of `bounds`."""
         result = cls(bounds)
         for histogram in histograms:

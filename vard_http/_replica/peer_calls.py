@@ -14,16 +14,13 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from email.utils import parsedate_to_datetime
 from http import HTTPStatus
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final
 
 import msgspec
 
 from vard_http._dial.errors import describe_error
 from vard_http._dial.http import HttpClient, Request, Response
 from vard_http._util.randomness import secure_rng
-
-Query = TypeVar("Query")
-Reply = TypeVar("Reply")
 
 CONFIRM_PATH: Final = b"/vard/insight/confirm"
 """The reports were the first to use it, and its name is a format."""
@@ -57,7 +54,7 @@ class Rejected(CallFailed):
 
 
 @dataclass(frozen=True)
-class PeerMethod(Generic[Query, Reply]):
+class PeerMethod[Query, Reply]:
     """Describes a call that one member can make to another.
 
     The path and both types are formats between versions. A call must be safe to repeat.
@@ -126,14 +123,16 @@ class PeerCalls:
         self._urls_of = urls_of
         self._pending: list[bytes] = []
 
-    async def call(self, member: int, method: PeerMethod[Query, Reply], query: Query) -> Reply:
+    async def call[Query, Reply](
+        self, member: int, method: PeerMethod[Query, Reply], query: Query
+    ) -> Reply:
         """Calls `method` on `member` and returns its reply.
 
         Raises Unreachable, Unsupported or Rejected.
         """
         return method.decode_reply(*await self.exchange(member, method, query))
 
-    async def exchange(
+    async def exchange[Query](
         self, member: int, method: PeerMethod[Query, Any], query: Query
     ) -> tuple[Response, bytes]:
         """Returns the response and its body, whatever the status. Raises Unreachable."""
@@ -152,7 +151,7 @@ class PeerCalls:
             # A member rejects this at once, and the rejection has a Date.
             response, _ = await self.exchange(member, _CONFIRM, msgspec.Raw(b"null"))
             return int(parsedate_to_datetime(response.headers.get("date", "")).timestamp())
-        except (Unreachable, ValueError):
+        except Unreachable, ValueError:
             return None
 
     async def _try_urls(

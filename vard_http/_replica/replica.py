@@ -7,7 +7,7 @@ has its own module, and `loop` decides when they run.
 
 import asyncio
 from collections.abc import Callable, Coroutine
-from typing import Any, Final, Generic
+from typing import Any, Final
 
 from vard_http._peer import Handshake, InboundConnection, Transport, check
 from vard_http._replica.clock import Clock
@@ -24,7 +24,7 @@ from vard_http._replica.peer_clocks import PeerClocks
 from vard_http._replica.requests.waiting import WaitingRequests
 from vard_http._replica.scheduler import CycleScheduler
 from vard_http._replica.settings import ReplicaSettings
-from vard_http._statemachine import Cluster, M, decode_change_context
+from vard_http._statemachine import Cluster, Machine, decode_change_context
 from vard_http._storage import Storage
 from vard_http._util import clocks
 from vard_http._util.logger import Logger
@@ -35,7 +35,7 @@ log = Logger("node")
 CATCH_UP_POLL_SECONDS: Final = 0.01
 
 
-class Replica(Generic[M]):
+class Replica[M: Machine]:
     """A running member of the cluster. Use it only from within the event loop.
 
     The APIs write through `proposals` and read through `requests`. They do not use `raft`,

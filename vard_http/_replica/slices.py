@@ -12,7 +12,7 @@ import asyncio
 import copy
 from collections.abc import Callable, Hashable, Iterator, Sequence
 from functools import partial
-from typing import Final, TypeVar
+from typing import Final
 
 from vard_http._statemachine.mvcc.keys.readers import Fetch, Offload, Pause
 from vard_http._util import threads
@@ -38,8 +38,6 @@ Step = Callable[[], object]
 RunInBackground = Callable[[Callable[[], None], Step], None]
 """Runs a job in another thread, and then the step in the event loop, even after an error."""
 
-T = TypeVar("T")
-
 
 class SliceScheduler:
     """Runs the slices of one client in order. The member's own reads count as one more client."""
@@ -52,7 +50,7 @@ class SliceScheduler:
         self._queues = _Queues(read_rows, clock, offload)
         self._client = ""
 
-    def for_client(self, address: str) -> "SliceScheduler":
+    def for_client(self, address: str) -> SliceScheduler:
         """Returns a scheduler that shares this one's time budget, and takes turns with it."""
         scheduler = copy.copy(self)
         scheduler._client = address
@@ -70,7 +68,7 @@ class SliceScheduler:
         """Runs `step` in its turn or, for a Fetch, once its rows have been read."""
         self._queues.add(self._client, step, pause)
 
-    async def next_part(self, parts: Iterator[T | Pause]) -> T | None:
+    async def next_part[T](self, parts: Iterator[T | Pause]) -> T | None:
         """Returns the next item of `parts` that is not a Pause, or None at its end.
 
         It advances `parts` in slices, and raises what `parts` raises.
@@ -82,7 +80,7 @@ class SliceScheduler:
         finally:
             del result  # Its exception refers to this frame, so keeping it would make a cycle.
 
-    def _advance(self, parts: Iterator[T | Pause], result: "asyncio.Future[T | None]") -> None:
+    def _advance[T](self, parts: Iterator[T | Pause], result: asyncio.Future[T | None]) -> None:
         if result.cancelled():
             return
         try:

@@ -249,7 +249,7 @@ def resolve_address(address: str) -> str:
     host, _, port = address.rpartition(":")
     try:
         results = dialing.resolve_blocking(host.strip("[]"), port)
-    except (OSError, UnicodeError):
+    except OSError, UnicodeError:
         return address
     *_, socket_address = min(results, key=lambda result: result[0] != socket.AF_INET)
     return f"{socket_address[0]}:{port}"

@@ -5,8 +5,6 @@ one. The event loop reads the member's state in slices, and threads do all work 
 (_backup/scheduled/directory.py). No failure here stops the member.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Callable, Iterator, Sequence

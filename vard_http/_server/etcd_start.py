@@ -77,7 +77,7 @@ class EtcdStart:
         """Returns the fingerprint of the files, or "" if they are no longer complete."""
         try:
             return self._files.fingerprint()
-        except (TransferError, FileNotFoundError):
+        except TransferError, FileNotFoundError:
             return ""
 
     async def wait_for_etcd(self) -> None:

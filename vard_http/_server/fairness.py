@@ -179,7 +179,7 @@ class ClusterFairness:
         load = _Load(self._sync_seconds(), self._scheduler.usage.lightest)
         return Response(200, (CONTENT_JSON,), msgspec.json.encode(load))
 
-    def metrics(self) -> Iterator["Metric"]:
+    def metrics(self) -> Iterator[Metric]:
         """Yields the addresses that are held back."""
         waiting: defaultdict[tuple[str, ...], float] = defaultdict(float)
         for client, requests in self._scheduler.held_back():
@@ -206,6 +206,6 @@ def _scaled_sync_part(append: Append) -> float:
     return _sync_part(append) * _LARGE_APPEND_BYTES / max(append.size, _LARGE_APPEND_BYTES)
 
 
-def share_metrics(shares: SharePolicy) -> Iterator["Metric"]:
+def share_metrics(shares: SharePolicy) -> Iterator[Metric]:
     reached: dict[tuple[str, ...], float] = dict.fromkeys(shares.reached(), 1)
     yield family("vard_client_share_reached", reached, "budget", "address")

@@ -70,7 +70,7 @@ BackgroundJob = Callable[[], Coroutine[Any, Any, object]]
 class Feature:
     routes: Sequence[Route] = ()
     peer_methods: Mapping[bytes, PostHandler] = field(default_factory=dict)
-    metrics: Sequence[Callable[[], Iterable["Metric"]]] = ()
+    metrics: Sequence[Callable[[], Iterable[Metric]]] = ()
     jobs: Sequence[BackgroundJob] = ()
     """These start with Raft, before the member serves clients, and are cancelled when it stops."""
     last_jobs: Sequence[BackgroundJob] = ()

@@ -33,7 +33,7 @@ log = Logger("start")
 RETRY_SECONDS: Final = 1.0
 
 
-def find_etcd_files(config: Config) -> "EtcdStart | None":
+def find_etcd_files(config: Config) -> EtcdStart | None:
     """Looks for etcd's files in the data directory. Raises StartError and StorageError."""
     if not has_etcd_files(Path(config.data_dir)):
         return None

@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 def make_service(
     config: Config,
     replica: ServerReplica,
-    v2_on_v3: "V2OnV3 | None",
+    v2_on_v3: V2OnV3 | None,
     tls: TlsContexts,
     connections: int,
     tokens: SimpleTokens | JwtTokens,

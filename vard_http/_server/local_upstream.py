@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import AsyncGenerator, Callable, Iterable
 from contextlib import closing
-from typing import Final, TypeVar
+from typing import Final
 
 from vard_http._api.v2_gateway.layout import subtree_end
 from vard_http._api.v2_gateway.mirror import KeyChange
@@ -15,8 +15,6 @@ from vard_http._statemachine.mvcc.errors import StatusError
 from vard_http.client.model import Response
 from vard_http.client.requests import Call
 from vard_http.client.v3.messages import KeyValue, Refused
-
-T = TypeVar("T")
 
 _LARGE_UPDATE_EVENTS: Final = 1000
 """More events than this are decoded in a thread and applied in slices."""
@@ -35,7 +33,7 @@ class LocalUpstream:
     def count_connections(self) -> int:
         return 0
 
-    async def call(self, call: Call[T]) -> T:
+    async def call[T](self, call: Call[T]) -> T:
         request = call.request
         path = request.target.removeprefix("/v3/")
         api = self._get_api()
@@ -50,7 +48,7 @@ class LocalUpstream:
 
     async def watch(
         self, prefix: bytes, after: int, on_data: Callable[[], None]
-    ) -> AsyncGenerator[WatchUpdate, None]:
+    ) -> AsyncGenerator[WatchUpdate]:
         request = pb.WatchCreateRequest(
             key=prefix + b"/", range_end=subtree_end(prefix), start_revision=after + 1
         )

@@ -170,7 +170,7 @@ class Member:
             raise
 
     @cached_property
-    def etcd_start(self) -> "EtcdStart | None":
+    def etcd_start(self) -> EtcdStart | None:
         """Is set if the member is to start on etcd's data. Raises StartError or StorageError."""
         found = find_etcd_files(self.config)
         return found if found is not None and found.is_due else None
@@ -315,7 +315,7 @@ class Member:
         log_ui(self.config, self.sockets)
         return True
 
-    def successor(self, error: Exception) -> "Member | None":
+    def successor(self, error: Exception) -> Member | None:
         """Returns the member to start after this one has stopped, if that can repair `error`."""
         config = self.config
         if not (config.auto_rejoin and (isinstance(error, DataLost) or is_damage(error))):
@@ -569,7 +569,7 @@ class Member:
 
 
 async def _wait_until_ready(
-    replica: ServerReplica, config: Config, v2_on_v3: "V2OnV3 | None"
+    replica: ServerReplica, config: Config, v2_on_v3: V2OnV3 | None
 ) -> None:
     """Waits until this member is published and v2's keys can be served. Raises StartError."""
     await asyncio.shield(replica.published)

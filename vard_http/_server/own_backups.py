@@ -115,7 +115,7 @@ def _restore_reaches(config: Config, newest: _Series, path: str) -> bool:
     """Returns whether --initial-restore gives that state or a later one, or else fails."""
     try:
         options = parse_restore_arguments(shlex.split(config.initial_restore))
-    except (click.ClickException, click.exceptions.Exit):
+    except click.ClickException, click.exceptions.Exit:
         return True
     address = normpath(options["file"])
     if address == normpath(config.backup_dir):

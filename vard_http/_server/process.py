@@ -7,7 +7,7 @@ import resource
 import signal
 import socket
 from collections.abc import Awaitable, Mapping
-from typing import Final, TypeVar
+from typing import Final
 
 from vard_http._config import Config
 from vard_http._replica import StartError
@@ -18,7 +18,6 @@ from vard_http._util.system import raise_open_file_limit
 
 log = Logger("notify")
 
-T = TypeVar("T")
 
 RESERVED_FILES: Final = 150
 """A server reserves this many file descriptors for its own use, as etcd does."""
@@ -53,7 +52,7 @@ def _stop_signal_of(loop: asyncio.AbstractEventLoop) -> asyncio.Future[signal.Si
     return stop
 
 
-async def unless_stopped(work: Awaitable[T]) -> T:
+async def unless_stopped[T](work: Awaitable[T]) -> T:
     """Returns the result of `work`. If a signal arrives first, it cancels it and raises Stopped."""
     stop = stop_signal()
     task = asyncio.ensure_future(work)

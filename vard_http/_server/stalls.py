@@ -5,8 +5,6 @@ every TICK_INTERVAL_SECONDS. A thread checks it at the same rate and, if it is s
 loop's stack. A stall's duration is known only after it has ended.
 """
 
-from __future__ import annotations
-
 import asyncio
 import sys
 import threading

@@ -122,7 +122,7 @@ class StandbyService:
         follow = partial(self._follow, Source.of(self._config))
         await first_of(replica.while_leading(follow), self._refresh())
 
-    async def _follow(self, source: "Source") -> None:
+    async def _follow(self, source: Source) -> None:
         from vard_http._standby.follower import Follower
         from vard_http._standby.local import LocalCopy
         from vard_http._standby.takeover import Takeover
@@ -151,7 +151,6 @@ class StandbyService:
         has_source = self._replica.is_standby or self._config.standby_of
         if has_source and not self._replica.is_leader:
             with contextlib.suppress(Interrupted, Refused, TimeoutError):
-                # Python 3.11's `wait_for` loses a cancellation that arrives with the result.
                 async with asyncio.timeout(_STATUS_TIMEOUT_SECONDS):
                     status = await self._forward(_STATUS)
         self._leaders_status = status
@@ -172,7 +171,7 @@ class StandbyService:
             return replace(status, healthy=False, problem=self.own_problem)
         return status
 
-    def metrics(self) -> Iterator["Metric"]:
+    def metrics(self) -> Iterator[Metric]:
         return metrics_of(self.status())
 
     async def handle(self, _: Service, request: Request) -> Response:
@@ -230,7 +229,7 @@ class StandbyService:
         try:
             async with asyncio.timeout(_QUORUM_TIMEOUT_SECONDS):
                 await self._replica.requests.read_barrier()
-        except (ReplicaError, TimeoutError):
+        except ReplicaError, TimeoutError:
             return replace(status, healthy=False, problem=NO_LEADER, advice=START_MEMBERS)
         if self._replica.mvcc.alarms.has(AlarmType.NOSPACE):
             problem = "the NOSPACE alarm makes the cluster reject writes"

@@ -8,7 +8,7 @@ from contextlib import asynccontextmanager, closing, suppress
 from dataclasses import dataclass, field, replace
 from http import HTTPStatus
 from itertools import pairwise
-from typing import Final, Self, TypeVar
+from typing import Final, Self
 
 import msgspec
 
@@ -26,8 +26,6 @@ from vard_http._standby.errors import Interrupted
 from vard_http._standby.messages import PATH, Status
 from vard_http._standby.tasks import all_of, now
 from vard_http._statemachine.mvcc.standby.state import SourceMember, StandbyState
-
-M = TypeVar("M", bound=Message)
 
 TIMEOUT_SECONDS: Final = 5.0
 """A member that is silent for this long during a short call is left for the next one."""
@@ -95,7 +93,7 @@ class Source:
         return sorted(urls, key=lambda url: url not in state.fence_urls)
 
     @asynccontextmanager
-    async def connect(self, url: str) -> AsyncIterator["SourceConnection"]:
+    async def connect(self, url: str) -> AsyncIterator[SourceConnection]:
         """Yields a connection to the member at `url`.
 
         Reads the certificates again, so that renewed ones take effect.
@@ -131,7 +129,7 @@ class Source:
         try:
             _, body = await self.get(url, "/debug/vars")
             words = msgspec.json.decode(body, type=_Variables).cmdline
-        except (OSError, msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+        except OSError, msgspec.DecodeError, UnicodeDecodeError, RecursionError:
             return {}
         flags = {}
         for word, following in pairwise([*words, ""]):
@@ -205,7 +203,7 @@ class SourceConnection:
     def _credentials(self) -> dict[str, str]:
         return {"token": self._token} if self._token else {}
 
-    async def call(
+    async def call[M: Message](
         self,
         method: str,
         request: Message,
@@ -269,7 +267,9 @@ class SourceConnection:
             if is_unreachable(error):
                 raise
 
-    def stream(self, method: str, response: type[M], timeout: float | None = None) -> Call[M]:
+    def stream[M: Message](
+        self, method: str, response: type[M], timeout: float | None = None
+    ) -> Call[M]:
         """Opens a streaming call. A unary call must precede it, which renews the token."""
         path = f"/etcdserverpb.{method}"
         return self._channel.stream(path, response, metadata=self._credentials, timeout=timeout)

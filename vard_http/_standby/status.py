@@ -199,7 +199,7 @@ def _problem(state: StandbyState, progress: Progress, *, has_alarm: bool) -> str
     return "" if state.verified_at_ns else "the copy has not been verified yet"
 
 
-def metrics_of(status: Status) -> Iterator["Metric"]:
+def metrics_of(status: Status) -> Iterator[Metric]:
     if status.state == "none":
         return
     yield family("vard_standby_state", {(status.state,): 1}, "state")

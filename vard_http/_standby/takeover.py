@@ -5,7 +5,7 @@ import contextlib
 import math
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import Final, TypeVar
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -39,8 +39,6 @@ from vard_http._statemachine.mvcc.standby import commands
 from vard_http._statemachine.mvcc.standby.state import Phase
 from vard_http._util import system
 from vard_http._util.logger import Logger
-
-T = TypeVar("T")
 
 log = Logger("standby")
 
@@ -189,7 +187,7 @@ class Takeover:
         else:
             await verify_keys(self._local, connection, valid_seconds=valid_seconds)
 
-    async def _while_following(self, work: Callable[[SourceConnection], Awaitable[T]]) -> T:
+    async def _while_following[T](self, work: Callable[[SourceConnection], Awaitable[T]]) -> T:
         """Runs `work` on the followed member, and cancels it if the following ends.
 
         An abort refuses it, or else `vardctl` would go on to fence and stop the source.

@@ -2,9 +2,7 @@
 
 import asyncio
 from collections.abc import Coroutine, Iterable
-from typing import Any, TypeVar
-
-T = TypeVar("T")
+from typing import Any
 
 
 def now() -> float:
@@ -12,7 +10,7 @@ def now() -> float:
     return asyncio.get_running_loop().time()
 
 
-async def all_of(jobs: Iterable[Coroutine[Any, Any, T]]) -> list[T]:
+async def all_of[T](jobs: Iterable[Coroutine[Any, Any, T]]) -> list[T]:
     """Runs the jobs concurrently, and returns their results or raises the first error.
 
     Unlike `gather`, this does not lose a cancellation that arrives with a job's error.
@@ -25,7 +23,7 @@ async def first_of(*jobs: Coroutine[Any, Any, object]) -> None:
     await _run(jobs, asyncio.FIRST_COMPLETED)
 
 
-async def _run(jobs: Iterable[Coroutine[Any, Any, T]], until: str) -> list[T]:
+async def _run[T](jobs: Iterable[Coroutine[Any, Any, T]], until: str) -> list[T]:
     tasks = [asyncio.create_task(job) for job in jobs]
     try:
         if tasks:

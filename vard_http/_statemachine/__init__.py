@@ -14,7 +14,6 @@ from vard_http._statemachine.protocol import REQUEST_NUMBER_BYTES as REQUEST_NUM
 from vard_http._statemachine.protocol import UNFINISHED as UNFINISHED
 from vard_http._statemachine.protocol import ChangeContext as ChangeContext
 from vard_http._statemachine.protocol import Cluster as Cluster
-from vard_http._statemachine.protocol import M as M
 from vard_http._statemachine.protocol import Machine as Machine
 from vard_http._statemachine.protocol import MemberRecord as MemberRecord
 from vard_http._statemachine.protocol import UnknownCommand as UnknownCommand

@@ -89,7 +89,7 @@ class Purge(msgspec.Struct, array_like=True, frozen=True):
         """Returns whether this purge removes `change`."""
         return change.key.startswith(self.prefix) and change.revision <= self.last(change.api)
 
-    def includes(self, other: "Purge") -> bool:
+    def includes(self, other: Purge) -> bool:
         """Returns whether this purge removes everything that `other` removes."""
         later = self.v2_index >= other.v2_index and self.v3_revision >= other.v3_revision
         return later and other.prefix.startswith(self.prefix)

@@ -19,7 +19,7 @@
 
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import chain, groupby
-from typing import Final, TypeAlias
+from typing import Final
 
 import msgspec
 
@@ -70,7 +70,7 @@ from vard_http._statemachine.vard_sessions import ClientCache, ClientRequest
 from vard_http._util.sizes import LARGE_MESSAGES
 from vard_http.raft import Change
 
-Command: TypeAlias = StoreCommand | AuthoredCommand | ClientRequest | ApplierCommand
+type Command = StoreCommand | AuthoredCommand | ClientRequest | ApplierCommand
 
 VERSION_WAIT_SECONDS: Final = 5.0
 """A leader waits this long for all members to start before it sets the cluster version."""

@@ -6,7 +6,7 @@ proposer.
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from typing import Any, Final, Protocol, TypeVar
+from typing import Any, Final, Protocol
 
 import msgspec
 
@@ -206,9 +206,6 @@ class Machine(Protocol):
 
     def digest(self) -> str:
         """Returns a hash of the state, which is equal on members that applied the same entries."""
-
-
-M = TypeVar("M", bound=Machine, covariant=True)
 
 
 def replay(machine: Machine, entry: Entry) -> None:

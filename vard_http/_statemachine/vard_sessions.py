@@ -8,7 +8,7 @@ size limit. Snapshots store it inside the v2 chunks, as version 0.1 did.
 
 from collections.abc import Iterable
 from enum import IntEnum
-from typing import Annotated, Final, Literal, NamedTuple, TypeAlias, final
+from typing import Annotated, Final, Literal, NamedTuple, final
 
 import msgspec
 
@@ -31,9 +31,9 @@ MAX_CACHE_BYTES: Final = 32 << 20
 MAX_VALUE_BYTES: Final = 65_536
 """This limit comes from vard, where a request must fit into one datagram between nodes."""
 
-Operation: TypeAlias = Literal["get", "put", "del", "cas", "cad"]
-RequestNumber: TypeAlias = Annotated[int, msgspec.Meta(ge=0)]
-ClientId: TypeAlias = Annotated[bytes, msgspec.Meta(min_length=16, max_length=16)]
+type Operation = Literal["get", "put", "del", "cas", "cad"]
+type RequestNumber = Annotated[int, msgspec.Meta(ge=0)]
+type ClientId = Annotated[bytes, msgspec.Meta(min_length=16, max_length=16)]
 
 _ALPHABET: Final = b"/0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz"
 TAG: Final = b"\xa4vard"
@@ -129,7 +129,7 @@ class ClientCache:
             self.save(entry)
 
     @classmethod
-    def restored(cls, entries: Iterable[object]) -> "ClientCache":
+    def restored(cls, entries: Iterable[object]) -> ClientCache:
         """Builds a cache from the `entries` of a snapshot. Raises StoreSnapshotError."""
         try:
             return cls(msgspec.convert(list(entries), list[ClientEntry]))

@@ -41,7 +41,7 @@ class Position(NamedTuple):
     entry_index: int = 0
     term: int = 0
 
-    def reaches(self, other: "Position") -> bool:
+    def reaches(self, other: Position) -> bool:
         """Returns whether a log that ends here can contain `other`."""
         return self.entry_index >= other.entry_index and self.term >= other.term
 

@@ -132,7 +132,7 @@ def _file_size(path: Path) -> int:
 
 
 def _update_tables(
-    connection: sqlite3.Connection, path: Path, migrations: "Migrations | None"
+    connection: sqlite3.Connection, path: Path, migrations: Migrations | None
 ) -> None:
     """Applies the pending `migrations`, and checks the tables. Raises StorageError."""
     if migrations is None and schema_script.matches(connection):
@@ -155,7 +155,7 @@ class Database:
     def __init__(
         self,
         path: Path,
-        migrations: "Migrations | None",
+        migrations: Migrations | None,
         *,
         quick: bool = False,
         is_new: bool = False,
@@ -559,7 +559,7 @@ class Database:
             self._rename(draft)
             self._reopen()
 
-    def replace_by(self, draft: Path) -> "Database":
+    def replace_by(self, draft: Path) -> Database:
         """Gives this file's name to the durable `draft`, and returns that as an open database.
 
         This object can then only `read`, and still sees the former file. After StorageFull nothing

@@ -39,7 +39,7 @@ def try_remove_draft(path: Path) -> None:
         remove_draft(path)
 
 
-def create(path: Path, migrations: "Migrations | None", rows: Inserts) -> None:
+def create(path: Path, migrations: Migrations | None, rows: Inserts) -> None:
     """Creates the database atomically, with `rows`. Raises StorageFailed or OSError."""
     try:
         draft = begin(path, migrations, rows)
@@ -50,7 +50,7 @@ def create(path: Path, migrations: "Migrations | None", rows: Inserts) -> None:
     fsync_directory(path.parent)
 
 
-def begin(path: Path, migrations: "Migrations | None", rows: Inserts) -> Path:
+def begin(path: Path, migrations: Migrations | None, rows: Inserts) -> Path:
     """Creates a draft with the tables and `rows`, and returns its path. It syncs nothing.
 
     The leftovers of an earlier attempt are removed. Raises StorageError or OSError.
@@ -74,7 +74,7 @@ def begin(path: Path, migrations: "Migrations | None", rows: Inserts) -> Path:
     return draft
 
 
-def _create_tables(connection: sqlite3.Connection, migrations: "Migrations | None") -> None:
+def _create_tables(connection: sqlite3.Connection, migrations: Migrations | None) -> None:
     """Applies `migrations`, by default those of this version, to an empty database."""
     if migrations is None and schema_script.create_tables(connection):
         return

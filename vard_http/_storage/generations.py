@@ -41,7 +41,7 @@ class Generation(NamedTuple):
         return self.prefix + _NAME_MARK
 
     @classmethod
-    def of_name(cls, name: str) -> "Generation":
+    def of_name(cls, name: str) -> Generation:
         return cls(int(name[1 : name.index("/")]) if name.startswith(_NAME_MARK) else 0)
 
 

@@ -55,7 +55,7 @@ def open_storage(
     data_dir: Path,
     identity: Identity | None,
     *,
-    migrations: "Migrations | None" = None,
+    migrations: Migrations | None = None,
     quick: bool = False,
 ) -> Storage:
     """Opens the database in `data_dir`. If it is missing and `identity` is given, creates it.
@@ -91,7 +91,7 @@ def _open_locked(
     path: Path,
     lock: DirectoryLock,
     identity: Identity | None,
-    migrations: "Migrations | None",
+    migrations: Migrations | None,
     quick: bool,
 ) -> Storage:
     if identity is not None and not is_present(path):
@@ -110,7 +110,7 @@ def _open_locked(
         raise
 
 
-def _create(path: Path, identity: Identity, migrations: "Migrations | None") -> None:
+def _create(path: Path, identity: Identity, migrations: Migrations | None) -> None:
     """Creates the database with the member's identity and an empty hard state."""
     wal = files.wal_path(path)
     if is_present(wal):

@@ -136,7 +136,7 @@ class SqliteRevisions:
         self._caches_writes = not isinstance(database, BulkDatabase)
         """No client reads from a database that is still being filled."""
 
-    def create_successor(self, draft: Database) -> "SqliteRevisions":
+    def create_successor(self, draft: Database) -> SqliteRevisions:
         """Returns the empty rows of `draft`, with the same limit on their cache."""
         return SqliteRevisions(draft, self._cache_bytes)
 

@@ -12,7 +12,6 @@ from collections.abc import Callable, Collection, Iterator, Sequence
 from functools import partial
 from itertools import chain
 from queue import Empty
-from typing import TypeVar
 
 from vard_http._statemachine.mvcc.keys.rows import Rows
 from vard_http._storage.commit_record import CommitRecorder, Position
@@ -48,8 +47,6 @@ _MIN_FREE_DISK_BYTES = 16 << 20
 
 _VACUUM_PAGES = 256
 """One step of `_shrink` frees at most this many pages, which have to fit into the WAL."""
-
-T = TypeVar("T")
 
 
 class SnapshotWriter:
@@ -515,7 +512,7 @@ class Storage:
         """Removes up to `pages` free pages, and returns whether more remain."""
         return self._reclaim(lambda: self._database.vacuum(pages))
 
-    def _reclaim(self, step: Callable[[], T]) -> T:
+    def _reclaim[T](self, step: Callable[[], T]) -> T:
         """Runs a step that frees space, which must also work if the write-ahead log cannot grow."""
         try:
             return step()

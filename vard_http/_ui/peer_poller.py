@@ -11,7 +11,7 @@ from collections import defaultdict
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from dataclasses import replace
 from email.utils import formatdate
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 import msgspec
 
@@ -43,18 +43,16 @@ _ROUTE_TIMEOUT_SECONDS: Final = 1.5
 
 _STATUS_PATH: Final = "/ui/status"
 
-_Result = TypeVar("_Result")
 
-
-class CachedResponse(Generic[_Result]):
+class CachedResponse[Result]:
     """Shares one computation among all callers for `seconds`."""
 
     def __init__(self, seconds: float = CACHE_SECONDS) -> None:
         self._seconds = seconds
-        self._task: asyncio.Task[_Result] | None = None
+        self._task: asyncio.Task[Result] | None = None
         self._finished_at = 0.0
 
-    async def get(self, make: Callable[[], Awaitable[_Result]]) -> _Result:
+    async def get(self, make: Callable[[], Awaitable[Result]]) -> Result:
         """Returns the cached response, or else the result of `make`.
 
         Its exception is cached too.
@@ -64,7 +62,7 @@ class CachedResponse(Generic[_Result]):
             self._task = asyncio.create_task(self._make(make))
         return await asyncio.shield(self._task)
 
-    async def _make(self, make: Callable[[], Awaitable[_Result]]) -> _Result:
+    async def _make(self, make: Callable[[], Awaitable[Result]]) -> Result:
         try:
             return await make()
         finally:

@@ -68,7 +68,7 @@ class WebUi:
         self.sampler = MetricsSampler(statistics)
 
     @cached_property
-    def poller(self) -> "PeerPoller":
+    def poller(self) -> PeerPoller:
         """Returns the poller. It is imported on first use, because it loads the whole client."""
         from vard_http._ui.peer_poller import PeerPoller
 
@@ -86,7 +86,7 @@ class WebUi:
         """Handles GET /ui/figures-of/ID."""
         return await (await self._load_poller()).figures(service, request)
 
-    async def _load_poller(self) -> "PeerPoller":
+    async def _load_poller(self) -> PeerPoller:
         """Returns the poller, whose module it first imports in a thread.
 
         Importing the client takes long enough to delay heartbeats.
@@ -205,7 +205,7 @@ async def move_leader(peers: PeerRelay, service: Service, request: Request) -> R
     try:
         move = msgspec.json.decode(request.body or b"{}", type=MoveLeaderRequest)
         to = None if move.to is None else int(move.to, 16)
-    except (msgspec.DecodeError, ValueError):
+    except msgspec.DecodeError, ValueError:
         return message_response(400, 'The body must be JSON: {"to": "ID IN HEXADECIMAL"}')
     if to is not None and to not in replica.cluster.members:
         return message_response(404, f"No such member: {move.to}")

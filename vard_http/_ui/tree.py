@@ -63,7 +63,7 @@ async def tree(service: Service, request: Request) -> Response:
         try:
             async with asyncio.timeout(_QUORUM_TIMEOUT_SECONDS):
                 await service.replica.requests.read_barrier()
-        except (TimeoutError, ReplicaError):
+        except TimeoutError, ReplicaError:
             return message_response(503, "This member has no contact with a quorum")
     access = await read_access_for(service, request, key, recursive=recursive)
     if isinstance(access, Response):

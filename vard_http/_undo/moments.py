@@ -59,7 +59,7 @@ class Clocks(NamedTuple):
     """The slowest clock is behind by this much."""
     ahead_ns: int = 0
 
-    def with_offset(self, low_ns: int, high_ns: int) -> "Clocks":
+    def with_offset(self, low_ns: int, high_ns: int) -> Clocks:
         """Adds a clock that is ahead by an amount between these two, which may be negative."""
         if low_ns > MAX_DISORDER_NANOSECONDS:
             return self._replace(ahead_ns=max(self.ahead_ns, high_ns))

@@ -97,10 +97,10 @@ def atomic_write(path: Path, *, inherits_owner: bool = True) -> Iterator[BinaryI
 def is_present(path: Path) -> bool:
     """Returns whether `path` exists.
 
-    Raises OSError if it cannot tell. From Python 3.14 on, `Path.exists` then returns False.
+    Raises OSError if it cannot tell, where `Path.exists` returns False.
     """
     try:
         path.stat()
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return False
     return True

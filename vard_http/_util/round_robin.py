@@ -2,12 +2,9 @@
 
 from collections import OrderedDict, deque
 from collections.abc import Hashable
-from typing import Generic, TypeVar
-
-T = TypeVar("T")
 
 
-class RoundRobin(Generic[T]):
+class RoundRobin[T]:
     """Queues items so that their owners take turns. The items of each owner stay in order."""
 
     def __init__(self) -> None:

@@ -11,7 +11,7 @@ from collections.abc import Callable, Coroutine
 from concurrent.futures import Future, ThreadPoolExecutor
 from queue import SimpleQueue
 from threading import Condition, Event, Lock, Thread, current_thread
-from typing import Any, ParamSpec, TypeVar
+from typing import Any
 
 __all__ = [
     "Condition",
@@ -26,11 +26,10 @@ __all__ = [
     "yield_gil",
 ]
 
-P = ParamSpec("P")
-T = TypeVar("T")
 
-
-def in_thread(function: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> asyncio.Future[T]:
+def in_thread[**P, T](
+    function: Callable[P, T], *args: P.args, **kwargs: P.kwargs
+) -> asyncio.Future[T]:
     """Calls `function` in a daemon thread.
 
     The process would wait for the threads of `asyncio.to_thread` at its exit, so a long start or a
@@ -50,7 +49,7 @@ def in_thread(function: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> as
     return asyncio.wrap_future(outcome)
 
 
-def run_blocking(coroutine: Coroutine[Any, Any, T]) -> T:
+def run_blocking[T](coroutine: Coroutine[Any, Any, T]) -> T:
     """Runs a coroutine in a thread of its own, because the caller's may have an event loop."""
     with ThreadPoolExecutor(1) as thread:
         return thread.submit(asyncio.run, coroutine).result()

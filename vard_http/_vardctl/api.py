@@ -7,14 +7,13 @@ packages `v2` and `v3` implement the interfaces, and `pass_backend` passes the c
 import functools
 from collections.abc import Callable
 from dataclasses import replace
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import click
 
 from vard_http._vardctl.output.console import CommandError, ExitCode, command_error
 from vard_http._vardctl.session import V2, V3, Session
 
-F = TypeVar("F", bound=Callable[..., Any])
 Decorator = Callable[[Callable[..., Any]], Callable[..., Any]]
 
 _CHOICE: Final = "vardctl.api"
@@ -37,7 +36,7 @@ def _choose(api: str, ctx: click.Context, _parameter: click.Parameter, given: bo
         session.options = replace(session.options, api=api)
 
 
-def api_flag(api: str, description: str) -> Callable[[F], F]:
+def api_flag[F: Callable[..., Any]](api: str, description: str) -> Callable[[F], F]:
     """Declares the flag that chooses one API. The command finds the choice in its session."""
     callback = functools.partial(_choose, api)
     return click.option(
@@ -45,7 +44,7 @@ def api_flag(api: str, description: str) -> Callable[[F], F]:
     )
 
 
-def api_flags(function: F) -> F:
+def api_flags[F: Callable[..., Any]](function: F) -> F:
     """Declares `--v2` and `--v3`."""
     function = api_flag(V2, "Use the v2 API, even if v3 is the default.")(function)
     return api_flag(V3, "Use the v3 API.")(function)

@@ -41,7 +41,7 @@ def completion(ctx: click.Context, shell: str) -> None:
 
 def complete_key(
     ctx: click.Context, parameter: click.Parameter, incomplete: str
-) -> "list[CompletionItem[str]]":
+) -> list[CompletionItem[str]]:
     """Returns the keys that start with `incomplete`, up to the next path segment.
 
     Only the first positional argument is a key. The result is empty if the cluster does not respond

@@ -45,7 +45,7 @@ class Contexts:
         return Path(click.get_app_dir("vardctl"), "contexts.json")
 
     @classmethod
-    def read(cls) -> "Contexts":
+    def read(cls) -> Contexts:
         """Reads the file, which may be missing. Raises CommandError if it is invalid."""
         try:
             # Given bytes, json detects a byte order mark and UTF-16.

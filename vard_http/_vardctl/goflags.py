@@ -9,7 +9,7 @@ The arguments are rewritten as `--flag=value ... -- argument ...` and then passe
 """
 
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 
@@ -24,8 +24,6 @@ from vard_http._util.escapes import one_line
 from vard_http._util.units import NANOSECONDS_PER_SECOND
 from vard_http._vardctl.etcdctl_forms import equivalent_of
 from vard_http._vardctl.output.console import CommandError, echo
-
-T = TypeVar("T")
 
 _NO_HELP_TOPIC_EXIT_CODE = 3  # urfave/cli's status for an unknown command
 
@@ -96,7 +94,7 @@ def _no_help_topic(args: list[str], group: click.Command, ctx: click.Context) ->
     return CommandError(_NO_HELP_TOPIC_EXIT_CODE, message)
 
 
-class GoValue(click.ParamType[T]):
+class GoValue[T](click.ParamType[T]):
     """Converts a flag's value with `parse`, which raises ValueError with Go's message."""
 
     def __init__(self, name: str, parse: Callable[[str], T]) -> None:

@@ -401,7 +401,7 @@ def main(argv: Sequence[str] | None = None) -> int:
     argv = sys.argv[1:] if argv is None else argv
     try:
         return run_reporting_errors(partial(_run, argv), "Error:  ")
-    except (click.Abort, KeyboardInterrupt):
+    except click.Abort, KeyboardInterrupt:
         ignore_unstarted_requests()
         return _INTERRUPTED_EXIT_CODE
 

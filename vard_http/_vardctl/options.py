@@ -3,7 +3,7 @@
 import functools
 import sys
 from collections.abc import Callable, Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 
@@ -20,8 +20,6 @@ from vard_http._vardctl.output.console import (
     is_refused,
 )
 from vard_http.client.errors import ClientError, ClusterUnavailable, QuorumReadFailed
-
-F = TypeVar("F", bound=Callable[..., Any])
 
 ArgumentParser = Callable[[Sequence[str]], Any]
 """Validates all positional arguments of a command and returns the value that the command gets."""
@@ -83,7 +81,7 @@ def quorum_option(function: Callable[..., Any]) -> Callable[..., Any]:
     )(read)
 
 
-def optional_argument(name: str, **settings: Any) -> Callable[[F], F]:
+def optional_argument[F: Callable[..., Any]](name: str, **settings: Any) -> Callable[[F], F]:
     """Declares an argument that is an empty string if it is left out, and must not be given so."""
 
     def check(_ctx: click.Context, _parameter: click.Parameter, value: str | None) -> str:
@@ -102,7 +100,7 @@ def scope_of(*, recursive: bool, prefix: bool) -> Scope:
     return Scope.SUBTREE if recursive else Scope.KEY
 
 
-def optional_value_option(*names: str, **settings: Any) -> Callable[[F], F]:
+def optional_value_option[F: Callable[..., Any]](*names: str, **settings: Any) -> Callable[[F], F]:
     """Declares an option that has no effect if it is last or is followed by another option.
 
     Scripts can therefore write `--timeout $SECONDS` with an empty variable. click behaves this way
@@ -111,7 +109,7 @@ def optional_value_option(*names: str, **settings: Any) -> Callable[[F], F]:
     return click.option(*names, is_flag=False, **settings)
 
 
-def positional(
+def positional[F: Callable[..., Any]](
     metavar: str, parse: ArgumentParser = tuple, name: str = "arguments"
 ) -> Callable[[F], F]:
     """Declares the positional arguments of an etcdctl command.
@@ -144,7 +142,7 @@ def exact_arguments(message: str, count: int = 1) -> ArgumentParser:
     return parse
 
 
-def no_arguments(function: F) -> F:
+def no_arguments[F: Callable[..., Any]](function: F) -> F:
     """Makes an etcdctl command reject positional arguments with etcdctl's message."""
     return positional("", exact_arguments("No arguments accepted", count=0))(function)
 

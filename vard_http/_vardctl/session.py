@@ -6,7 +6,7 @@ import re
 from collections.abc import Callable, Container, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cached_property
-from typing import Final, TypeVar
+from typing import Final
 from urllib.parse import urlsplit
 
 import click
@@ -41,9 +41,6 @@ _ALL_HTTP_STATUSES: Final = range(600)
 
 _PASSWORD_FIELD: Final = re.compile(r'"password": ?"(?:[^"\\]|\\.)*"')
 """Matches the password in the JSON of a login, or of a change to a user, in either API."""
-
-T = TypeVar("T")
-C = TypeVar("C", bound=BaseClient)
 
 
 @dataclass(frozen=True)
@@ -160,7 +157,7 @@ class Session:
                 pass  # a server without a member list may still serve keys
         return self.client
 
-    def at(self, url: str) -> "Session":
+    def at(self, url: str) -> Session:
         """Returns a session for `url` alone, which this session's client must have reached."""
         session = Session(replace(self.options, endpoints=url, discovery_srv="", no_sync=True))
         session.credentials = self.credentials
@@ -180,7 +177,7 @@ class Session:
             if name in vars(self):  # this is where cached_property stores its result
                 getattr(self, name).close()
 
-    def select(self, for_v2: T, for_v3: T) -> T:
+    def select[T](self, for_v2: T, for_v3: T) -> T:
         """Returns the argument for the chosen API. Without a choice, that is v2.
 
         Raises CommandError if only etcdctl's variable asks for v3. Either guess could put a script
@@ -194,7 +191,7 @@ class Session:
             raise command_error(ExitCode.BAD_ARGUMENTS, reason)
         return for_v3 if self.options.api == V3 else for_v2
 
-    def select_all(self, for_v2: T, for_v3: T) -> list[T]:
+    def select_all[T](self, for_v2: T, for_v3: T) -> list[T]:
         """Returns the argument for the chosen API, or both if there is no choice."""
         return [self.select(for_v2, for_v3)] if self.options.api else [for_v2, for_v3]
 
@@ -202,7 +199,7 @@ class Session:
         """Returns whether to print JSON. A command's own `--output` overrides the global one."""
         return self.options.json or (command_output or self.options.output) == "json"
 
-    def admin_call(
+    def admin_call[T](
         self,
         call: Call[T],
         detailed_statuses: Container[int] = _ALL_HTTP_STATUSES,
@@ -224,13 +221,13 @@ class Session:
                 reason = f"unexpected status code {error.status}"
             raise CommandError(ExitCode.BAD_ARGUMENTS, error_prefix + reason) from error
 
-    def new_client(self, client_class: Callable[..., C]) -> C:
+    def new_client[C: BaseClient](self, client_class: Callable[..., C]) -> C:
         """Builds a client with this run's endpoints, credentials and TLS. Raises CommandError."""
         client = self._build_client(client_class, self.tls, self.credentials)
         client._guard.checks_any_url = True
         return client
 
-    def new_anonymous_client(
+    def new_anonymous_client[C: BaseClient](
         self, client_class: Callable[..., C], *, certificate: bool = True
     ) -> C:
         """Builds a client without a password, which reads from any URL. Raises CommandError."""
@@ -239,7 +236,7 @@ class Session:
             tls = replace(tls, cert=None, key=None)
         return self._build_client(client_class, tls, None)
 
-    def _build_client(
+    def _build_client[C: BaseClient](
         self, client_class: Callable[..., C], tls: Tls | None, credentials: tuple[str, str] | None
     ) -> C:
         endpoints = self.endpoints
@@ -283,7 +280,7 @@ def print_request(endpoint: str, request: Request) -> None:
 class _RequestPrinter(BaseClient):
     """Prints each request as a cURL command."""
 
-    def _exchange(self, call: Call[T]) -> Operation[T]:
+    def _exchange[T](self, call: Call[T]) -> Operation[T]:
         print_request(call.endpoint or self._endpoints.order()[0], call.request)
         return super()._exchange(call)
 

@@ -6,12 +6,10 @@ not, the first one's member has failed. The second watch delivers nothing, so it
 """
 
 from collections.abc import Callable
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from vard_http.client.errors import ClientError, ClusterUnavailable
 from vard_http.client.transport.exchange import Abandon, Operation, Secondary
-
-T = TypeVar("T")
 
 
 class _Watcher(Protocol):
@@ -63,7 +61,7 @@ class ProbeWatch:
         yield Secondary(Abandon())
 
 
-def _on_secondary(operation: Operation[T]) -> Operation[T]:
+def _on_secondary[T](operation: Operation[T]) -> Operation[T]:
     """Runs an operation without disturbing the open long poll."""
     try:
         step = next(operation)

@@ -35,7 +35,7 @@ Tree = dict[bytes, TreeEntry]
 """A Tree maps paths such as b"/app/port" to entries. The root always exists and is omitted."""
 
 
-def read_listing(client: "Client", key: bytes, hidden: Iterable[bytes]) -> tuple[Tree, int]:
+def read_listing(client: Client, key: bytes, hidden: Iterable[bytes]) -> tuple[Tree, int]:
     """Returns the subtree at `key` and the etcd index, using quorum reads. Raises ClientError.
 
     Servers do not list hidden nodes, so each path in `hidden` is read separately, and is skipped if
@@ -45,7 +45,7 @@ def read_listing(client: "Client", key: bytes, hidden: Iterable[bytes]) -> tuple
     return tree_of(result.node) | read_hidden(client, hidden), result.etcd_index
 
 
-def read_hidden(client: "Client", hidden: Iterable[bytes]) -> Tree:
+def read_hidden(client: Client, hidden: Iterable[bytes]) -> Tree:
     """Returns the subtrees of those paths in `hidden` that exist. Raises ClientError."""
     tree: Tree = {}
     for path in hidden:
@@ -54,7 +54,7 @@ def read_hidden(client: "Client", hidden: Iterable[bytes]) -> Tree:
     return tree
 
 
-def tree_of(top: "Node") -> Tree:
+def tree_of(top: Node) -> Tree:
     """Flattens the nodes of a response into a Tree, omitting those whose TTL has run out."""
     tree: Tree = {}
     stack = [top]

@@ -4,18 +4,14 @@ Every call raises ApiError with etcd's message if it is rejected (401, 404, 409 
 raises OutcomeUnknown if it gets no response.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
-from typing import Any, TypeVar
+from typing import Any
 from urllib.parse import quote
 
 from vard_http.client.cluster import checked_list, json_reader
 from vard_http.client.errors import ClientError
 from vard_http.client.model import Role, User, raise_for_status
 from vard_http.client.requests import Call, Request, get_request, json_request
-
-T = TypeVar("T")
 
 
 def auth_enabled() -> Call[bool]:
@@ -108,7 +104,7 @@ def remove_role(name: str) -> Call[None]:
     return Call(Request("DELETE", _path("role", name)), raise_for_status, final=True)
 
 
-def _put(kind: str, name: str, change: dict[str, Any], read: Callable[[Any], T]) -> Call[T]:
+def _put[T](kind: str, name: str, change: dict[str, Any], read: Callable[[Any], T]) -> Call[T]:
     """Creates or changes a "user" or "role". `read` converts the response's JSON."""
     request = json_request("PUT", _path(kind, name), {kind: name, **change})
     return Call(request, json_reader(read), final=True)

@@ -1,13 +1,11 @@
 """What the v2 and v3 clients share: endpoints, credentials and connections."""
 
-from __future__ import annotations
-
 import base64
 import os
 import ssl
 from collections.abc import Callable, Sequence
 from dataclasses import replace
-from typing import Any, Self, TypedDict, TypeVar, Unpack
+from typing import Any, Self, TypedDict, Unpack
 
 from vard_http._dial.tls import Tls
 from vard_http._util.invisible import clean_variables
@@ -31,8 +29,6 @@ from vard_http.client.transport.connections import Connections
 from vard_http.client.transport.discovery import discover_endpoints
 from vard_http.client.transport.endpoints import DEFAULT_ENDPOINTS, DEFAULT_TLS_ENDPOINT, Endpoints
 from vard_http.client.transport.exchange import BodyReader, Operation, exchange
-
-T = TypeVar("T")
 
 _BLOCKING_STREAM_TIMEOUT_SECONDS = 60.0
 _UNLIMITED_SECONDS = 1e6
@@ -220,10 +216,10 @@ class BaseClient(ClientResource):
     def _members_call(self) -> Call[Sequence[Member]]:
         raise NotImplementedError
 
-    def _exchange(self, call: Call[T]) -> Operation[T]:
+    def _exchange[T](self, call: Call[T]) -> Operation[T]:
         return exchange(call, self._endpoints)
 
-    async def _call(self, call: Call[T]) -> T:
+    async def _call[T](self, call: Call[T]) -> T:
         return await self._execute(self._exchange(call))
 
     def _body_reader(self, endpoint: str, request: Request, timeout: float) -> EventSource[bytes]:
@@ -233,7 +229,7 @@ class BaseClient(ClientResource):
 class BlockingBaseClient(Blocking, BaseClient):
     """Sends calls and waits for their results."""
 
-    def call(self, call: Call[T], timeout: float | None = None) -> T:
+    def call[T](self, call: Call[T], timeout: float | None = None) -> T:
         """Sends a call and returns its result. `timeout` is in seconds for each endpoint."""
         return self._run(self._call(_with_timeout(call, timeout)))
 
@@ -241,7 +237,7 @@ class BlockingBaseClient(Blocking, BaseClient):
 class AsyncBaseClient(Asynchronous, BaseClient):
     """Sends calls from coroutines."""
 
-    async def call(self, call: Call[T], timeout: float | None = None) -> T:
+    async def call[T](self, call: Call[T], timeout: float | None = None) -> T:
         """Sends a call and returns its result. `timeout` is in seconds for each endpoint."""
         return await self._call(_with_timeout(call, timeout))
 
@@ -257,7 +253,7 @@ def _is_etcdctl_flag_set(name: str) -> bool:
     return (_etcdctl_variable(name) or "").lower() in ("1", "t", "true")
 
 
-def _with_timeout(call: Call[T], timeout: float | None) -> Call[T]:
+def _with_timeout[T](call: Call[T], timeout: float | None) -> Call[T]:
     return call if timeout is None else replace(call, timeout=timeout)
 
 

@@ -1,14 +1,10 @@
 """Builds the v2 calls for members, health, versions and statistics."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 from vard_http.client.model import Health, Member, Response, Version, raise_for_status
 from vard_http.client.requests import Call, Request, get_request, json_request, key_path
-
-T = TypeVar("T")
 
 
 def members() -> Call[tuple[Member, ...]]:
@@ -85,7 +81,7 @@ def client_urls(members: Sequence[Member]) -> list[str]:
     return list(dict.fromkeys(url for member in members for url in member.client_urls))
 
 
-def json_reader(read: Callable[[Any], T]) -> Callable[[Response], T]:
+def json_reader[T](read: Callable[[Any], T]) -> Callable[[Response], T]:
     """Returns a function that applies `read` to a response's JSON, as `Response.read` does."""
     return lambda response: response.read(read)
 

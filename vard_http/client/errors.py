@@ -3,8 +3,6 @@
 The codes and messages are etcd's (v2 contract 7).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 
 

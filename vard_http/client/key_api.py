@@ -72,7 +72,7 @@ class KeyApi:
         """Returns a key by a linearizable read, or None if it does not exist."""
         try:
             return (yield from self._read(keys.get(key))).node
-        except (errors.KeyNotFound, errors.NotDirectory):
+        except errors.KeyNotFound, errors.NotDirectory:
             return None
 
     def _read(self, call: Call[Result]) -> Operation[Result]:
@@ -94,7 +94,7 @@ class KeyApi:
             call = keys.set(key, value, ttl=lease.ttl, prev_index=old.modified_index or None)
         try:
             return (yield from self._set(call.repeatable(), lease)).created_index
-        except (errors.NodeExists, errors.CompareFailed, errors.KeyNotFound):
+        except errors.NodeExists, errors.CompareFailed, errors.KeyNotFound:
             return None
 
     def write(self, key: str, value: str, lease: Lease) -> Operation[None]:

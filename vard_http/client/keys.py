@@ -3,8 +3,6 @@
 Both v2 clients expose these functions as methods with the same names.
 """
 
-from __future__ import annotations
-
 from vard_http.client.model import Result, read_result
 from vard_http.client.requests import Call, Request, form_request, get_request, key_path, with_query
 

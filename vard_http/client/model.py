@@ -1,16 +1,12 @@
 """Defines the client's result types, and parses v2 responses into them."""
 
-from __future__ import annotations
-
 import datetime
 import json
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
-from typing import Any, TypeVar
+from typing import Any
 
 from vard_http.client.errors import ApiError, ClientError, InvalidAnswer, etcd_error
-
-T = TypeVar("T")
 
 _MAX_QUOTED_BYTES = 200
 """An error message quotes at most this much of an unexpected body."""
@@ -28,7 +24,7 @@ class Response:
         """Returns the body parsed as JSON. Raises InvalidAnswer."""
         return self.read(lambda body: body, refusals=False)
 
-    def read(self, read: Callable[[Any], T], *, refusals: bool = True) -> T:
+    def read[T](self, read: Callable[[Any], T], *, refusals: bool = True) -> T:
         """Applies `read` to the body's JSON. Raises InvalidAnswer if it has an unexpected shape.
 
         Unless `refusals` is False, an error status first raises EtcdError or ApiError.
@@ -37,7 +33,7 @@ class Response:
             raise_for_status(self)
         try:
             return read(json.loads(self.body))
-        except (AttributeError, KeyError, TypeError, ValueError, RecursionError):
+        except AttributeError, KeyError, TypeError, ValueError, RecursionError:
             raise InvalidAnswer(
                 f"status {self.status}, {self.body[:_MAX_QUOTED_BYTES]!r}"
             ) from None
@@ -168,7 +164,7 @@ def error_from_response(response: Response) -> ClientError:
         if isinstance(body.get("error"), dict):  # a v3 stream wraps its error
             body = body["error"]
         return ApiError(response.status, str(body["message"]))
-    except (AttributeError, ValueError, KeyError, TypeError):
+    except AttributeError, ValueError, KeyError, TypeError:
         text = response.body[:_MAX_QUOTED_BYTES].decode(errors="replace").strip()
         return ApiError(response.status, text or "no reason given")
 

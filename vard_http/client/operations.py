@@ -1,7 +1,5 @@
 """Assembles `Client` and `AsyncClient`, the clients for the v2 API."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from vard_http.client import accounts, cluster, keys

@@ -1,18 +1,13 @@
 """Defines `Request` and `Call`, and encodes paths, queries and request bodies."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
-from typing import Any, Generic, TypeVar
+from typing import Any
 from urllib.parse import quote, urlencode
 
 from vard_http.client.model import Response
-
-T = TypeVar("T")
-U = TypeVar("U")
 
 Data = str | bytes
 Parameters = Mapping[str, object]
@@ -55,7 +50,7 @@ class Request:
 
 
 @dataclass(frozen=True, slots=True)
-class Call(Generic[T]):
+class Call[T]:
     """Pairs a request with the function that converts its response into a result.
 
     `endpoint` restricts the call to one endpoint; None allows any. With `final`, a 5xx response is
@@ -75,7 +70,7 @@ class Call(Generic[T]):
         """Returns a copy that may be sent again even if it has already been applied."""
         return replace(self, request=replace(self.request, repeatable=True))
 
-    def returning(self, read: Callable[[T], U]) -> Call[U]:
+    def returning[U](self, read: Callable[[T], U]) -> Call[U]:
         """Returns a copy whose result is converted by `read`."""
         read_response = self.read
         return Call(

@@ -19,7 +19,7 @@ It does not simply reconnect, because the server may have dropped the history si
 from collections import deque
 from dataclasses import dataclass, replace
 from http import HTTPStatus
-from typing import Generic, Literal, TypeAlias, TypeVar
+from typing import Literal
 
 from vard_http._util.backoff import Backoff
 from vard_http.client import cluster, errors
@@ -45,8 +45,6 @@ from vard_http.client.transport.exchange import (
     is_member_failure,
     send_with_redirects,
 )
-
-T = TypeVar("T")
 
 LEADER_CHECK_INTERVAL_SECONDS = 10.0
 _SHORT_POLL_SECONDS = 1.0
@@ -76,9 +74,9 @@ class Resync:
     lost_from: int
 
 
-Item: TypeAlias = Result | Resync
-OnGap: TypeAlias = Literal["resync", "raise"]
-_State: TypeAlias = tuple[Node | None, int, str | None]
+type Item = Result | Resync
+type OnGap = Literal["resync", "raise"]
+type _State = tuple[Node | None, int, str | None]
 """Holds the watched node, the index at which it was read, and the cluster's ID."""
 
 
@@ -86,7 +84,7 @@ class _Gap(Exception):
     """Events may be lost. The text is the cause."""
 
 
-class BaseWatcher(Generic[T]):
+class BaseWatcher[T]:
     """A BaseWatcher long-polls one member and fails over to the next; v2 and v3 both extend it.
 
     Call `start` once, then `next` repeatedly.
@@ -139,7 +137,7 @@ class BaseWatcher(Generic[T]):
         """
         raise NotImplementedError
 
-    def _copy(self, after: int) -> "BaseWatcher[T]":
+    def _copy(self, after: int) -> BaseWatcher[T]:
         """Returns a new watcher of the same keys at the same endpoint, which raises at a gap."""
         raise NotImplementedError
 
@@ -184,7 +182,7 @@ class BaseWatcher(Generic[T]):
         self._probe_watch = probe_watch or ProbeWatch(self._open_probe_watch, self.after)
         self._probe_watch.renew()
 
-    def _open_probe_watch(self, after: int) -> Operation[tuple["BaseWatcher[T]", int]]:
+    def _open_probe_watch(self, after: int) -> Operation[tuple[BaseWatcher[T], int]]:
         # The watcher takes the connection of this read, so it gets a member that works.
         index = yield from self._read_index()
         return self._copy(after), index
@@ -257,7 +255,7 @@ class Watcher(BaseWatcher[Item]):
                 except _Gap as gap:
                     self._gap = str(gap)
             return (yield from self._handle_gap(self._gap))
-        except (errors.ClusterUnavailable, errors.RaftInternal):
+        except errors.ClusterUnavailable, errors.RaftInternal:
             yield from self._fail_over()
             return None
 
@@ -321,13 +319,13 @@ class Watcher(BaseWatcher[Item]):
             try:
                 call = replace(cluster.members(), endpoint=endpoint)
                 members = yield from exchange(call, self._endpoints)
-            except (errors.ApiError, errors.EtcdError, errors.InvalidAnswer):
+            except errors.ApiError, errors.EtcdError, errors.InvalidAnswer:
                 members = ()
             owners = [member for member in members if endpoint in member.client_urls]
             self._is_direct[endpoint] = len(members) == 1 or len(owners) == 1
         return self._is_direct[endpoint]
 
-    def _copy(self, after: int) -> "Watcher":
+    def _copy(self, after: int) -> Watcher:
         endpoints = Endpoints([self._current_endpoint()])
         return Watcher(
             endpoints, self._given_key, recursive=self._recursive, after_index=after, on_gap="raise"
@@ -378,5 +376,5 @@ def parse_state(response: Response) -> _State:
     cluster_id = response.headers.get("x-etcd-cluster-id")
     try:
         return read_result(response).node, index, cluster_id
-    except (errors.KeyNotFound, errors.NotDirectory):
+    except errors.KeyNotFound, errors.NotDirectory:
         return None, index, cluster_id

@@ -12,12 +12,9 @@ import socket
 import threading
 from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 from vard_http._util import system
-
-T = TypeVar("T")
-R = TypeVar("R")
 
 _CHILD_TIMEOUT_MS: Final = 10_000
 """The parent goes on after this long, because another library's handler can block the child."""
@@ -97,7 +94,7 @@ def _close_descriptors() -> None:
                     os.dup2(null.fileno(), descriptor, inheritable=False)
 
 
-def _unless_gone(describe: Callable[[T], R], resources: Iterable[T]) -> Iterator[R]:
+def _unless_gone[T, R](describe: Callable[[T], R], resources: Iterable[T]) -> Iterator[R]:
     """Describes each resource, and skips one that its server has just closed or deleted."""
     for resource in resources:
         with contextlib.suppress(OSError):

@@ -58,7 +58,7 @@ class ClusterMember(Server):
     the members of a cluster that is down can be started one after another.
     """
 
-    def __init__(self, cluster: "Cluster", number: int, settings: Mapping[str, Any]) -> None:
+    def __init__(self, cluster: Cluster, number: int, settings: Mapping[str, Any]) -> None:
         super().__init__(**settings)
         self._cluster = cluster
         self.number = number

@@ -4,11 +4,9 @@ import asyncio
 import threading
 from collections.abc import Callable, Coroutine
 from concurrent.futures import Future, ThreadPoolExecutor
-from typing import Any, TypeVar
+from typing import Any
 
 from vard_http.embed._greenlets import forbid_patching, require_real_threads
-
-T = TypeVar("T")
 
 
 class LoopThread:
@@ -29,7 +27,7 @@ class LoopThread:
     def is_paused(self) -> bool:
         return self._resume is not None
 
-    def submit(self, coroutine: Coroutine[Any, Any, T]) -> Future[T]:
+    def submit[T](self, coroutine: Coroutine[Any, Any, T]) -> Future[T]:
         """Runs `coroutine` as a task of the loop."""
         return asyncio.run_coroutine_threadsafe(coroutine, self._loop)
 

@@ -37,7 +37,7 @@ class IncarnationClaim(msgspec.Struct, frozen=True, omit_defaults=True):
     first_run: Number = 0
     """A random number, if the process has started on a directory that had never taken part."""
 
-    def conflicts_with(self, other: "IncarnationClaim") -> bool:
+    def conflicts_with(self, other: IncarnationClaim) -> bool:
         """Returns whether the two claims prove that their data is of different incarnations.
 
         A member that merely lags has no conflict, however old its claim is.

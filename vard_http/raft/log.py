@@ -6,7 +6,7 @@ on Raft.
 
 from bisect import bisect_right
 from collections.abc import Iterator, Sequence
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from vard_http.raft.configuration import decode_data
 from vard_http.raft.messages import CONFIGURATION, Configuration, Entry, Proposal, SnapshotMeta
@@ -14,7 +14,6 @@ from vard_http.raft.messages import CONFIGURATION, Configuration, Entry, Proposa
 ITEM_OVERHEAD_BYTES = 32
 """An entry or proposal needs at most this many bytes in a message, apart from its data."""
 
-Item = TypeVar("Item", Entry, Proposal)
 
 _MAX_ITEMS_TO_SUM = 1024
 
@@ -22,7 +21,7 @@ _ENTRY_MEMORY_BYTES = 256
 """The objects of an entry, and of its effect, take about this much memory."""
 
 
-def data_bytes(items: Sequence[Item]) -> int:
+def data_bytes[Item: (Entry, Proposal)](items: Sequence[Item]) -> int:
     """Returns the total size of the items' data."""
     size = 0
     for item in items:  # For the usual few items, `sum` takes three times as long.
@@ -34,7 +33,9 @@ def _memory_bytes(entries: Sequence[Entry]) -> int:
     return data_bytes(entries) + len(entries) * _ENTRY_MEMORY_BYTES
 
 
-def find_batch_end(items: Sequence[Item], start: int, max_bytes: int) -> int:
+def find_batch_end[Item: (Entry, Proposal)](
+    items: Sequence[Item], start: int, max_bytes: int
+) -> int:
     """Returns the exclusive end of the batch from `start` that fits into `max_bytes`.
 
     A batch has at least one item, so an oversized item gets a batch of its own.
@@ -54,7 +55,9 @@ def find_batch_end(items: Sequence[Item], start: int, max_bytes: int) -> int:
     return len(items)
 
 
-def batches(items: Sequence[Item], max_bytes: int) -> Iterator[Sequence[Item]]:
+def batches[Item: (Entry, Proposal)](
+    items: Sequence[Item], max_bytes: int
+) -> Iterator[Sequence[Item]]:
     """Yields all items in order, in batches of about `max_bytes`."""
     start = 0
     while start < len(items):

@@ -4,8 +4,6 @@ The routes and RPCs come from the member's own tables, so a new one fails here u
 states its access rule. docs/reference/security.md gives the same rules for operators.
 """
 
-from __future__ import annotations
-
 import asyncio
 import enum
 import http.client

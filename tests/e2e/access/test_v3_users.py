@@ -1,7 +1,5 @@
 """v3 auth across members, with client certificates and with hashed passwords."""
 
-from __future__ import annotations
-
 import http.client
 from contextlib import closing
 from functools import partial

@@ -1,7 +1,5 @@
 """Checks that a lease keeps its remaining time over a crash, and in a snapshot."""
 
-from __future__ import annotations
-
 import time
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Checks that v2 keys expire consistently, across leader failures and restarts."""
 
-from __future__ import annotations
-
 import time
 
 import pytest

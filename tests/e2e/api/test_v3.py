@@ -1,7 +1,5 @@
 """v3 keys, watches and leases through failures, snapshots and backups."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor

@@ -4,8 +4,6 @@
 tests/e2e/conformance.
 """
 
-from __future__ import annotations
-
 import pytest
 
 from tests.harness.clients.v2 import get

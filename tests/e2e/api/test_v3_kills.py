@@ -1,7 +1,5 @@
 """Kills members during writes, compactions and snapshots, and checks keys and watches."""
 
-from __future__ import annotations
-
 import random
 from base64 import b64decode
 

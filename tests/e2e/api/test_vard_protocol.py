@@ -1,7 +1,5 @@
 """Tests of vard's client protocol over TCP, including retries across leader failures."""
 
-from __future__ import annotations
-
 import contextlib
 import random
 import socket

@@ -1,7 +1,5 @@
 """Follows a store that was restored with --bump-revision through a member's life."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.harness.clients import v3

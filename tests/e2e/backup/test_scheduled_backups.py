@@ -1,7 +1,5 @@
 """Runs a member with --backup-dir, as an operator would."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests of backups of running and stopped members, restores, and imports over HTTP."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import signal

@@ -3,8 +3,6 @@
 A test that is written against that interface therefore checks both clients.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import inspect

@@ -1,7 +1,5 @@
 """Fixtures that run each test with both clients, against a shared etcd and a shared vard_http."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import cast
 

@@ -1,7 +1,5 @@
 """Simulates a v2 server with one lock queue, in memory and in virtual time."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Any

@@ -1,7 +1,5 @@
 """The calls for members, health, statistics and auth, on etcd and vard_http."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.e2e.client.clients import ClientKind, open_client

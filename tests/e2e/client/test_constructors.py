@@ -1,7 +1,5 @@
 """The arguments of the clients' constructors."""
 
-from __future__ import annotations
-
 import inspect
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests that run the v2 examples of docs/guides/python-client.md, with only the port changed."""
 
-from __future__ import annotations
-
 import contextlib
 import io
 import re

@@ -1,7 +1,5 @@
 """Checks that connection errors use the system's message, without addresses."""
 
-from __future__ import annotations
-
 import errno
 import os
 import socket

@@ -1,7 +1,5 @@
 """Tests that check, without a server, when a call is retried, redirected or given up."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.harness.in_process.client_steps import (

@@ -1,7 +1,5 @@
 """Tests of watches that start before the server's event history, on etcd and vard_http."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 

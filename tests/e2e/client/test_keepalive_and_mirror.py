@@ -1,7 +1,5 @@
 """`keep` and `mirror` of the v2 clients, on etcd and on vard_http, and a mirror's refusals."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.e2e.client.clusters import Balancer

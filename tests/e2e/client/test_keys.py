@@ -1,7 +1,5 @@
 """The client's methods for /v2/keys, on etcd and on vard_http."""
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Callable
 from decimal import Decimal

@@ -1,7 +1,5 @@
 """v2 locks and elections between real clients, on etcd and on vard_http."""
 
-from __future__ import annotations
-
 import asyncio
 import signal
 import subprocess

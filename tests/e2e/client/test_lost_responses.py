@@ -1,7 +1,5 @@
 """Tests that break real connections and check that only reads are retried."""
 
-from __future__ import annotations
-
 import contextlib
 import re
 import socket

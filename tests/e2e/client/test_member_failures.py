@@ -1,7 +1,5 @@
 """v2 watches on a cluster whose members are killed or paused."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import threading

@@ -1,7 +1,5 @@
 """The lock queue against a simulated server, with lost responses and expiry."""
 
-from __future__ import annotations
-
 import asyncio
 from asyncio import CancelledError
 from dataclasses import replace

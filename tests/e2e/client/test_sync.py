@@ -1,7 +1,5 @@
 """What all calls share: imports, forks, Ctrl-C, callbacks and the environment."""
 
-from __future__ import annotations
-
 import asyncio
 import multiprocessing
 import signal

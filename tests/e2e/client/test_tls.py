@@ -1,7 +1,5 @@
 """The client's TLS options against a server that requires client certificates."""
 
-from __future__ import annotations
-
 import ssl
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests that check, without a server, which request a v2 watcher sends after each response."""
 
-from __future__ import annotations
-
 from typing import Any
 from urllib.parse import parse_qs, urlsplit
 

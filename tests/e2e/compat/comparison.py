@@ -3,8 +3,6 @@
 tests/e2e/compat uses it to compare two servers, and tests/e2e/vardctl to compare two clients.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager

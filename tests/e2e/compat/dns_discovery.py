@@ -4,8 +4,6 @@ etcdctl queries the name servers in /etc/resolv.conf, on port 53. The client the
 mount namespace with a private copy of that file. This needs root and a kernel that allows it.
 """
 
-from __future__ import annotations
-
 import os
 import random
 import subprocess

@@ -8,8 +8,6 @@ It does not run in CI. Each server is a single member on a free port, so tests t
 members or port 2379 fail on both.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

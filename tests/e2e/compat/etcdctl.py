@@ -4,8 +4,6 @@ Normalizing replaces what differs between any two clusters (IDs, ports, times an
 the output for vard_http can be compared with the output for etcd.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import shlex

@@ -4,8 +4,6 @@ The steps of a table run in order on a new cluster, so later steps depend on ear
 test_etcdctl_coverage.py checks that nothing is missing. See v2 contract 18.
 """
 
-from __future__ import annotations
-
 from tests.e2e.compat.etcdctl import TIMEOUT, Step, Watch, ctl
 
 UNREACHABLE = "http://127.0.0.1:1"

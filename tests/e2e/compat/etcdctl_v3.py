@@ -1,7 +1,5 @@
 """Runs etcdctl with the v3 API and normalizes its output, as etcdctl.py does for v2."""
 
-from __future__ import annotations
-
 import os
 import re
 import time

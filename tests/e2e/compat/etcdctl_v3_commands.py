@@ -5,8 +5,6 @@ are listed in the order of their IDs, which differ between clusters, so those co
 `any_order`. `-w table` pads columns to the width of the IDs, so it is used only where none appears.
 """
 
-from __future__ import annotations
-
 from tests.e2e.compat.etcdctl import Command, Step, Watch, ctl
 
 

@@ -1,7 +1,5 @@
 """Runs one etcd or vard_http member that requires client certificates."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 

@@ -4,8 +4,6 @@ It sends the same requests as the real apiserver (v3 contract 9.1), so tests can
 installing Kubernetes. tests/e2e/kubernetes runs the real one.
 """
 
-from __future__ import annotations
-
 import queue
 import re
 import time

@@ -1,7 +1,5 @@
 """Runs a small DNS server on loopback, for the tests of SRV discovery."""
 
-from __future__ import annotations
-
 import socketserver
 import threading
 from collections.abc import Iterator, Mapping

@@ -13,8 +13,6 @@ With `--takeover`, Patroni runs on etcd, and must keep its primary while a stand
 PostgreSQL does not run as root, so root starts Patroni as the user `postgres`.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import os
@@ -31,7 +29,7 @@ from concurrent.futures import ThreadPoolExecutor
 from http import HTTPStatus
 from http.client import HTTPConnection, HTTPException
 from pathlib import Path
-from typing import Final, NamedTuple, TypeVar, get_args
+from typing import Final, NamedTuple, get_args
 
 import orjson
 import yaml
@@ -63,8 +61,6 @@ OBSERVATION_SECONDS = 5
 FRESH_LOCK_SECONDS = 3
 
 LOG_TAIL_LINES = 15
-
-T = TypeVar("T")
 
 
 class Failed(Exception):
@@ -429,7 +425,7 @@ def _find_primary(nodes: list[Node]) -> Node | None:
     return next((node for node in nodes if node.is_primary()), None)
 
 
-def _wait_for(description: str, poll: Callable[[], T | None]) -> T:
+def _wait_for[T](description: str, poll: Callable[[], T | None]) -> T:
     """Returns the first true result of `poll`, and prints how long it took. Raises Failed."""
     started = time.monotonic()
     while not (result := poll()):

@@ -3,8 +3,6 @@
 test_python_etcd.py runs them on members, and test_gateway.py runs them on v2 emulated over v3.
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Iterator
 from itertools import islice

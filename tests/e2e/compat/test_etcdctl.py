@@ -5,8 +5,6 @@ must be equal after normalization (v2 contract 18). Backup, DNS and TLS need a d
 have separate modules.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import closing
 from http import HTTPStatus

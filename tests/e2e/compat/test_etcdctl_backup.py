@@ -1,7 +1,5 @@
 """`etcdctl backup`, which reads an etcd data directory and needs no server."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

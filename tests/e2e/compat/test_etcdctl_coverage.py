@@ -3,8 +3,6 @@
 v3's `--help` is exempt, because this test itself uses it for every subcommand.
 """
 
-from __future__ import annotations
-
 import re
 
 import pytest

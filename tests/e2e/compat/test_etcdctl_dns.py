@@ -1,7 +1,5 @@
 """Tests that compare etcdctl's v2 DNS discovery on vard_http and on etcd."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import ExitStack
 

@@ -4,8 +4,6 @@ The commands run in order on one new cluster of each kind. IDs, ports, sizes and
 normalized before the comparison.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

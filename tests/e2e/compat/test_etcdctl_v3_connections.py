@@ -3,8 +3,6 @@
 Only the exit status and stdout are compared, because stderr has timestamps and gRPC's log lines.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import ExitStack
 

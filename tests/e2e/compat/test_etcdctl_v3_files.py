@@ -1,7 +1,5 @@
 """Tests of etcdctl's v3 commands snapshot, migrate, defrag, make-mirror and check."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterator

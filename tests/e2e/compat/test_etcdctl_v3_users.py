@@ -1,7 +1,5 @@
 """Compares etcdctl's v3 user, role and auth commands on vard_http and on etcd."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.e2e.compat.comparison import STABLE_LEADER, assert_same_outcome, cluster_pair

@@ -7,8 +7,6 @@ Only every sixth step runs. `ETCDCTL_STEPS=all pytest tests/e2e/compat/test_gate
 all.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Tests that send the requests of Kubernetes' apiserver to vard_http and to etcd."""
 
-from __future__ import annotations
-
 import itertools
 import threading
 

@@ -1,7 +1,5 @@
 """Runs node-etcd, a v2 client for Node, on vard_http, on etcd and through a gateway."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """Runs the Patroni failover scenario, as `make patroni` does."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.e2e.compat import patroni_failover

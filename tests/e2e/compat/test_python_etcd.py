@@ -3,8 +3,6 @@
 Most of them are inherited from python_etcd_scenarios.py.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

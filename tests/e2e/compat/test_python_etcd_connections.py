@@ -1,7 +1,5 @@
 """Tests of python-etcd's discovery, failover and TLS on vard_http and on etcd."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Iterator
 from itertools import islice

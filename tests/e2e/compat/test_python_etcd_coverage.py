@@ -1,7 +1,5 @@
 """Checks that the python-etcd tests use the library's whole public API."""
 
-from __future__ import annotations
-
 import ast
 import inspect
 from collections.abc import Iterator

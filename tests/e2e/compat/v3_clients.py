@@ -8,8 +8,6 @@ missing is reported and skipped. Go needs Debian's `golang-etcd-server-dev`. Nod
 `aetcd` or `etcd-client-py`.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """Generates random requests to the endpoints other than /v2/keys, and masks their responses."""
 
-from __future__ import annotations
-
 import json
 import random
 import re

@@ -3,8 +3,6 @@
 The replays block, so they run in a thread and pass each request to the test's event loop.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import time

@@ -1,7 +1,5 @@
 """Chooses random keys, values and parameters, with a bias towards nodes that exist."""
 
-from __future__ import annotations
-
 import random
 from urllib.parse import unquote_to_bytes
 

@@ -1,7 +1,5 @@
 """Compares received bodies with the golden records, which contain placeholders."""
 
-from __future__ import annotations
-
 import json
 import re
 from typing import Any

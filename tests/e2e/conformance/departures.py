@@ -1,7 +1,5 @@
 """Lists where vard_http differs on purpose from the exchanges recorded from etcd 3.4 and 3.7."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from itertools import groupby
 

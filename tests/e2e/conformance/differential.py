@@ -7,8 +7,6 @@ minimizes the steps on fresh servers. Running etcd against etcd must show no dif
 proves that a difference against vard is real.
 """
 
-from __future__ import annotations
-
 import argparse
 import sys
 from collections.abc import Iterator, Sequence

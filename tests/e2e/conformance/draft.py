@@ -1,7 +1,5 @@
 """Builds /v2/keys requests from their parts and serializes them."""
 
-from __future__ import annotations
-
 import random
 from dataclasses import dataclass, field
 

@@ -1,7 +1,5 @@
 """Generates requests that make nodes expire within two seconds, in a deterministic order."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from tests.e2e.conformance.chooser import Chooser

@@ -1,7 +1,5 @@
 """Replays the v2 golden records through a gateway, which runs in this process to start quickly."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Coroutine, Mapping, Sequence
 from functools import partial

@@ -1,7 +1,5 @@
 """Generates the random steps of a v2 differential run from a seed and the responses so far."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 

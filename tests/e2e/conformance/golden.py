@@ -3,8 +3,6 @@
 tests/data/golden/ORIGIN has the format.
 """
 
-from __future__ import annotations
-
 import re
 import sys
 import time

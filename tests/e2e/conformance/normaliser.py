@@ -1,7 +1,5 @@
 """Compares two servers' responses to a request, masking only what must differ between them."""
 
-from __future__ import annotations
-
 import json
 import re
 from dataclasses import dataclass, replace

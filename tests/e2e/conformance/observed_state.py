@@ -1,7 +1,5 @@
 """Tracks the nodes seen in responses, so that later random requests can target them."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import dataclass, field
 

@@ -1,7 +1,5 @@
 """Runs the steps of a v2 differential test on two servers, and reports the first difference."""
 
-from __future__ import annotations
-
 import json
 import re
 import time

@@ -1,9 +1,7 @@
 """Minimizes the steps that are needed to reproduce a difference."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 
 SHRINK_TIMEOUT_SECONDS = 2.0
 """While shrinking, watches get only this long to become equal, because many replays fail."""
@@ -22,10 +20,7 @@ class Failure(Protocol):
     def done(self) -> Sequence[Any]: ...
 
 
-F = TypeVar("F", bound=Failure)
-
-
-def shrink(failure: F, replay: Callable[[Sequence[Any]], F | None]) -> F:
+def shrink[F: Failure](failure: F, replay: Callable[[Sequence[Any]], F | None]) -> F:
     """Removes ever shorter runs of steps for as long as the same kind of difference remains.
 
     `replay` runs steps on two fresh servers. A step that refers to an index of the original run may

@@ -1,7 +1,5 @@
 """Sends the steps of a v2 differential run to one of its two servers."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 from tests.e2e.conformance.administration import OWN_ID, OWN_PEER_URL

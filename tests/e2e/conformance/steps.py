@@ -1,7 +1,5 @@
 """Defines the kinds of steps in a v2 differential run. Each is sent to both servers."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 

@@ -1,7 +1,5 @@
 """Replays the exchanges recorded from etcd against the aiohttp application, alone and mounted."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Container, Iterable, Mapping, Sequence
 

@@ -3,8 +3,6 @@
 `python -m tests.e2e.conformance.test_auth FIRST LAST STEPS` runs more seeds.
 """
 
-from __future__ import annotations
-
 import json
 import random
 import sys

@@ -3,8 +3,6 @@
 The golden files cover all of 3.4 and 3.7. These tests fix the version at which each one changes.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from contextlib import closing

@@ -1,7 +1,5 @@
 """Compares vard_http with etcd on random v2 requests, and etcd with itself as a control."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.e2e.conformance.differential import compare

@@ -1,7 +1,5 @@
 """Compares vard_http with etcd under the flags that change what clients receive."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -105,7 +103,7 @@ def is_ready(server: Server) -> bool:
     try:
         with server.connect() as connection:
             return b"not_decided" not in connection.request("GET", "/version").body
-    except (OSError, ConnectionEnded):
+    except OSError, ConnectionEnded:
         return False
 
 

@@ -3,8 +3,6 @@
 That server is the etcd on the PATH, or vard_http if `GATEWAY_BEHIND=vard` is set.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Mapping, Set

@@ -1,7 +1,5 @@
 """Replays the v2 exchanges recorded from etcd 3.4.23 against vard_http, and against etcd."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """Compares vard_http with etcd on every odd target, method, content type and malformed request."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

@@ -1,7 +1,5 @@
 """Compares vard_http with etcd on odd requests to /v2/members (v2 contract 13.2 to 13.4)."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

@@ -1,7 +1,5 @@
 """Compares /metrics with etcd's after the same requests: names, types, help, labels and counts."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple

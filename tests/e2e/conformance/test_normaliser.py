@@ -1,7 +1,5 @@
 """Tests which differences the differential comparison masks, and which it reports."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.e2e.conformance.normaliser import body_difference, raw_difference, response_difference

@@ -1,7 +1,5 @@
 """Tests shrinking with a simulated failure instead of real servers."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import pytest

@@ -1,7 +1,5 @@
 """Replays the exchanges recorded from etcd 3.7.1 against a member that claims that version."""
 
-from __future__ import annotations
-
 import json
 from contextlib import ExitStack
 

@@ -1,7 +1,5 @@
 """Compares vard_http with etcd on random v3 requests, and etcd with itself as a control."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.e2e.conformance import v3access

@@ -1,7 +1,5 @@
 """Replays the v3 exchanges recorded from etcd 3.4.23 against vard_http, and against etcd."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.e2e.conformance.departures import SKIPPED_SCENARIOS, V3_DEPARTURES

@@ -1,7 +1,5 @@
 """Tests that vard_http and etcd accept each other's JWTs, and reject the same options."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any

@@ -6,8 +6,6 @@ revision, so every request also checks that both servers count auth changes alik
 Usage: python -m tests.e2e.conformance.v3access --seeds 0:20 --steps 400
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import random

@@ -10,8 +10,6 @@ Cluster ids, member ids and terms are masked. Watches are compared by the events
 because etcd's grouping of events into responses depends on timing.
 """
 
-from __future__ import annotations
-
 import argparse
 import http.client
 import itertools
@@ -86,7 +84,7 @@ class _GatewayWatch:
         try:
             for line in response:
                 self._lines.put(json.loads(line)["result"])
-        except (OSError, ValueError, http.client.HTTPException):
+        except OSError, ValueError, http.client.HTTPException:
             return  # The stream was cancelled.
 
     def receive(self, timeout: float) -> Json:

@@ -4,8 +4,6 @@ A revision written as `@-3` means the store's revision at the time of sending, m
 therefore means the same whenever it is run.
 """
 
-from __future__ import annotations
-
 import json
 import random
 import re

@@ -1,7 +1,5 @@
 """Tests that type fault commands into a three-member `vard-http dev` cluster."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """Checks that `vard-http dev` leaves no process behind, however it exits."""
 
-from __future__ import annotations
-
 import signal
 from pathlib import Path
 

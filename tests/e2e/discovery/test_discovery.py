@@ -1,7 +1,5 @@
 """Tests that bootstrap clusters through a discovery service, which is an etcd or a vard_http."""
 
-from __future__ import annotations
-
 import json
 import signal
 from collections.abc import Iterator

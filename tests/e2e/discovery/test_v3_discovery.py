@@ -1,7 +1,5 @@
 """Tests that bootstrap clusters through a v3 discovery service, an etcd or a vard_http."""
 
-from __future__ import annotations
-
 import asyncio
 import signal
 from collections.abc import Iterator

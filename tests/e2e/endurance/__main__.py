@@ -3,8 +3,6 @@
 python -m tests.e2e.endurance --minutes 2 --fault-seconds 15
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import random

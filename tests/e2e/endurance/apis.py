@@ -1,7 +1,5 @@
 """Gives the Python clients of v2 and v3 one interface, so that both get the same workload."""
 
-from __future__ import annotations
-
 import zlib
 from collections.abc import AsyncIterator, Awaitable, Callable
 from functools import partial

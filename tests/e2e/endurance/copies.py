@@ -1,7 +1,5 @@
 """Checks after the last write that the members, the standby and a restore have the same keys."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Kills, pauses and restarts one member at a time."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import itertools

@@ -1,7 +1,5 @@
 """Samples memory, open files and disk space, and judges whether they are level."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import time

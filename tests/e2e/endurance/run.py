@@ -1,7 +1,5 @@
 """Runs the workloads and the nemesis, and checks them until the end or the first violation."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import itertools

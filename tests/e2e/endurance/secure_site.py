@@ -1,7 +1,5 @@
 """Sets up three members and a standby with the commands that an operator would use."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Final

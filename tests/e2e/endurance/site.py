@@ -1,7 +1,5 @@
 """Defines a site, which owns the servers of a run, and the site with default settings."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

@@ -1,7 +1,5 @@
 """Loads one API at a fixed rate, and checks what its clients have seen so far."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import contextlib

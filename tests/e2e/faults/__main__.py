@@ -3,8 +3,6 @@
 python -m tests.e2e.faults --nodes 3 --seconds 60 --seed 1
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import random

@@ -4,8 +4,6 @@ It starts a real cluster, runs clients while the nemesis injects faults, waits f
 recover, and checks the recorded history.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 import shutil
@@ -218,7 +216,7 @@ async def _accepts_writes(member: Member) -> bool:
             member.port, "PUT", f"/v2/keys/recovered/{member.name}?value=yes"
         )
         in_v3 = await send_request(member.port, "POST", "/v3/kv/put", fields=put)
-    except (NotSent, NoResponse):
+    except NotSent, NoResponse:
         return False
     return in_v2.status in (200, 201) and in_v3.status == 200
 
@@ -339,7 +337,7 @@ async def _wait_for_equal_indexes(testbed: Testbed) -> dict[str, Mapping[str, An
         states: dict[str, Mapping[str, Any]] = {}
         try:
             states = {member.name: await state_of(member) for member in testbed.members}
-        except (NotSent, NoResponse):
+        except NotSent, NoResponse:
             await asyncio.sleep(0.2)
         equal = len({state["raft_index"] for state in states.values()}) == 1
         if (equal and len(states) == len(testbed.members)) or time.monotonic() > deadline:

@@ -1,7 +1,5 @@
 """Checks a campaign's history and returns verdicts. It needs no running cluster."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from itertools import pairwise

@@ -4,8 +4,6 @@ It may corrupt any part of the main file, but not the end of the write-ahead log
 indistinguishable from a write that a power cut interrupted.
 """
 
-from __future__ import annotations
-
 import random
 from pathlib import Path
 from typing import Final

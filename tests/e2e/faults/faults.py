@@ -1,7 +1,5 @@
 """The faults that the nemesis injects into a testbed and then heals."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import errno
@@ -113,7 +111,7 @@ async def _applied(member: Member) -> int:
     """Returns a member's last applied index, or 0 if it does not respond."""
     try:
         return int((await state_of(member))["raft_index"])
-    except (NotSent, NoResponse):
+    except NotSent, NoResponse:
         return 0
 
 
@@ -185,7 +183,7 @@ class CompactAndRestart(MemberFault):
             ]
             await send_request(port, "POST", "/v3/kv/compaction", 10, {"revision": revision})
             await send_request(port, "POST", "/v3/kv/put", 10, marker)
-        except (NotSent, NoResponse, KeyError):
+        except NotSent, NoResponse, KeyError:
             return ""  # a link fault interfered
         testbed.kill(self.target)
         return f"compact at {revision} and kill {self.target.name}"
@@ -401,7 +399,7 @@ async def replace(testbed: Testbed, member: Member) -> None:
                 added = current not in (None, removed)
                 if added or (await member_request(through.port, "POST", "", url)).status == 201:
                     break
-        except (OSError, EOFError, TimeoutError, ValueError, IndexError):
+        except OSError, EOFError, TimeoutError, ValueError, IndexError:
             pass
         if time.monotonic() > deadline:
             raise RecoveryFailed(f"{member.name} cannot be replaced")

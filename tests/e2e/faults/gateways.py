@@ -5,8 +5,6 @@ The gateways serve the v2 API on top of a v3 cluster.
 python -m tests.e2e.faults.gateways --behind etcd --seconds 60 --seed 1
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import random
@@ -145,7 +143,7 @@ async def _wait_healthy(server: Server) -> None:
             try:
                 if (await send_request(server.port, "GET", "/health")).status == 200:
                     return
-            except (NotSent, NoResponse):
+            except NotSent, NoResponse:
                 pass
             await asyncio.sleep(0.05)
 

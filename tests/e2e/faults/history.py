@@ -1,7 +1,5 @@
 """The history that a campaign's clients record and the checks read."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from pathlib import Path
 from typing import Any

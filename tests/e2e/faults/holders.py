@@ -5,8 +5,6 @@ always affects one holder on the leader and others on followers. The rival acqui
 whenever it is free.
 """
 
-from __future__ import annotations
-
 import asyncio
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The campaign's HTTP client. It reports whether a failed request was sent."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import AsyncIterator, Mapping

@@ -1,7 +1,5 @@
 """A v2 lock client: it creates a key with a TTL and compare-and-deletes it."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Starts a campaign's members behind the link proxy and with the LD_PRELOAD shim."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Sequence
 from pathlib import Path

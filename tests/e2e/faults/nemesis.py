@@ -4,8 +4,6 @@ It injects one member fault at a time and, concurrently, one link fault at a tim
 determines the faults and their durations, but not the cluster state that they hit.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import random

@@ -9,8 +9,6 @@ With --slow-syncs, three members lose power while the syncs of some are slow or 
 python -m tests.e2e.faults.power --cuts 100 --seed 1
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import random
@@ -127,7 +125,7 @@ async def _start(member: Member, writers: list[Writer], result: PowerCuts) -> bo
             return False
     try:
         leaves = await read_leaves(member)
-    except (NotSent, NoResponse):
+    except NotSent, NoResponse:
         return False
     result.verified += 1
     result.violations += [loss for writer in writers for loss in writer.losses(leaves)]

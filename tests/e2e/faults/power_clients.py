@@ -1,7 +1,5 @@
 """The clients that write until a power cut, and know what must survive it."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import Mapping
@@ -69,7 +67,7 @@ class Writer:
         try:
             while True:
                 await self._write()
-        except (NotSent, NoResponse):
+        except NotSent, NoResponse:
             return
 
     def forget(self) -> None:

@@ -4,8 +4,6 @@ Those members can have applied more than their disks hold. After each cut, any t
 every write that was acknowledged or read, and the third must then agree with them.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 import time

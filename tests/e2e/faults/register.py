@@ -3,8 +3,6 @@
 Unlike the model in the simulation's register_model.py, it also checks modifiedIndex.
 """
 
-from __future__ import annotations
-
 from typing import Literal
 
 from msgspec import Struct

@@ -1,7 +1,5 @@
 """Compiles shim.c, an LD_PRELOAD fault injector, and controls it by a shared file."""
 
-from __future__ import annotations
-
 import hashlib
 import mmap
 import os

@@ -1,7 +1,5 @@
 """Delays the syncs of members, and crashes members while their writes are under way."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 import time

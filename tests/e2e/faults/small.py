@@ -4,8 +4,6 @@ A frame must still fit a snapshot chunk with one of the `fall-behind` fault's ev
 two 5 MB values.
 """
 
-from __future__ import annotations
-
 import sys
 
 from vard_http._cli import main as cli

@@ -1,7 +1,5 @@
 """Tests that run short fault campaigns on real members and show that they detect bugs."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

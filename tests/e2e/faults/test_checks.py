@@ -1,7 +1,5 @@
 """Tests that show that each campaign check accepts valid histories and reports invalid ones."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import pytest

@@ -1,7 +1,5 @@
 """Runs `python -m tests.e2e.faults.gateways` briefly."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.e2e.faults.gateways import run

@@ -1,7 +1,5 @@
 """The LD_PRELOAD shim's faults on a small process that writes a few blocks."""
 
-from __future__ import annotations
-
 import errno
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """Manages the cluster that the nemesis acts on: its members and their links."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import random
@@ -121,7 +119,7 @@ async def leader_known(member: Member, timeout: float = 1.0) -> str | None:
     """Returns the name of the leader that the member knows, or None."""
     try:
         response = await send_request(member.port, "GET", "/v2/members/leader", timeout)
-    except (NotSent, NoResponse):
+    except NotSent, NoResponse:
         return None
     return str(parsed(response)["name"]) if response.status == 200 else None
 

@@ -4,8 +4,6 @@ Registers and unique writes use transactions, and the lock uses a lease. All key
 compacted. A watcher records each revision as one event, whose value lists all of its changes.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 from base64 import b64decode

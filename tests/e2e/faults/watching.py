@@ -1,7 +1,5 @@
 """Defines v2 watch clients that resume at their last index after each reconnect."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from typing import Final
@@ -53,7 +51,6 @@ class Watcher(Client):
         self.connection.close()
 
     async def _watch(self, stop: asyncio.Event) -> None:
-        """Python 3.11's `wait_for` loses a cancellation that coincides with its result."""
         while not stop.is_set():
             await self.work()
 

@@ -1,7 +1,5 @@
 """The campaign's v2 clients, which read and write keys and record results."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 import re

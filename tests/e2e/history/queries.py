@@ -1,7 +1,5 @@
 """Queries the history of keys with POST /vard/history."""
 
-from __future__ import annotations
-
 import base64
 import json
 from typing import Any

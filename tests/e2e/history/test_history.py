@@ -1,7 +1,5 @@
 """Tests of POST /vard/history, which returns the changes to a v2 or v3 key."""
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Checks that --history-exclude and `vardctl history purge` remove old values."""
 
-from __future__ import annotations
-
 import json
 
 import msgspec

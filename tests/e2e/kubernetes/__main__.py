@@ -1,7 +1,5 @@
 """Runs real Kubernetes on three members. See docs/internals/verification.md."""
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import shutil

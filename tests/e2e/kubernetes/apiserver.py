@@ -1,7 +1,5 @@
 """Runs kube-apiserver on a given store, and sends requests to it."""
 
-from __future__ import annotations
-
 import contextlib
 import http.client
 import json

@@ -1,7 +1,5 @@
 """Runs a Kubernetes control plane: three members, apiserver and controller manager."""
 
-from __future__ import annotations
-
 import contextlib
 import shutil
 from collections.abc import Callable, Sequence

@@ -1,7 +1,5 @@
 """Loads real Kubernetes, injects faults into its store, and checks for lost writes."""
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import itertools

@@ -1,7 +1,5 @@
 """Hangs each member's disk in turn, while the controller manager must keep its leadership."""
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import json

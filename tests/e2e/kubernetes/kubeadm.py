@@ -1,7 +1,5 @@
 """Runs the procedures of docs/guides/kubernetes.md on the manifests that kubeadm writes."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import shutil

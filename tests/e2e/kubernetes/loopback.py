@@ -1,7 +1,5 @@
 """Confines Kubernetes to loopback with a network namespace, and checks its sockets."""
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import ipaddress

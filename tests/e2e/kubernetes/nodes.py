@@ -4,8 +4,6 @@ kubeadm replaces a loopback address with that of a real interface. So the nodes 
 appear only in certificates and manifests, and each Pod maps them to loopback ports.
 """
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Sequence
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Two clients that overload the members, for an operator to find."""
 
-from __future__ import annotations
-
 import itertools
 import random
 import threading

@@ -1,7 +1,5 @@
 """Runs the container of a pod as a local process, with other paths and ports."""
 
-from __future__ import annotations
-
 import contextlib
 import http.client
 import os
@@ -119,7 +117,7 @@ class Pod(Process):
             try:
                 connection.request("GET", request["path"])
                 return connection.getresponse().status == 200
-            except (OSError, http.client.HTTPException):
+            except OSError, http.client.HTTPException:
                 return False
 
     def await_probes(self, names: Sequence[str] = PROBES) -> None:

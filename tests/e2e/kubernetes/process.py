@@ -1,7 +1,5 @@
 """Runs and awaits the processes that all scenarios need."""
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import os

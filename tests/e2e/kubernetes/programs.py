@@ -1,7 +1,5 @@
 """Finds kube-apiserver, kube-controller-manager and kubeadm, or installs them."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """Deletes a namespace by mistake, loses all disks, and restores the cluster from a bucket."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import shutil

@@ -7,8 +7,6 @@ quarter before. To reach the members from another terminal, take the process ID 
     nsenter --target PID --user --net --preserve-credentials COMMAND
 """
 
-from __future__ import annotations
-
 import itertools
 import os
 import threading
@@ -145,12 +143,12 @@ def _observe(
         peaks = [_file_bytes(member) for member in plane.members]
         while time.monotonic() < started + 60 * minute:
             time.sleep(1)
-            peaks = list(map(max, peaks, map(_file_bytes, plane.members)))
+            peaks = list(map(max, peaks, map(_file_bytes, plane.members), strict=False))
             plane.check()
             for task in tasks:
                 if task.done():
                     task.result()  # This raises the task's exception.
-        samples = list(map(_sample, plane.members, peaks))
+        samples = list(map(_sample, plane.members, peaks, strict=False))
         history.append(samples)
         columns = (
             f"{member.endpoint.name}: memory {sample.memory_bytes / MIB:3.0f} MiB,"

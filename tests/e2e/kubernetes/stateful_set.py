@@ -1,7 +1,5 @@
 """Runs the pods of config/kubernetes/statefulset.yaml as local processes."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import shutil

@@ -1,7 +1,5 @@
 """Takes the members from the last release to this source and back, while Kubernetes writes."""
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import http.client

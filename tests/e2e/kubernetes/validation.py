@@ -1,7 +1,5 @@
 """The real apiserver validate the manifests in config/kubernetes."""
 
-from __future__ import annotations
-
 from http import HTTPStatus
 
 from tests.e2e.kubernetes import stateful_set

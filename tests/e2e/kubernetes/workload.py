@@ -1,7 +1,5 @@
 """Writes objects through the apiserver, and verifies that none of them is lost."""
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import itertools

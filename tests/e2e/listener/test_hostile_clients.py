@@ -1,7 +1,5 @@
 """Checks that malformed, slow or excessive requests do not affect other clients."""
 
-from __future__ import annotations
-
 import json
 import resource
 import socket

@@ -1,7 +1,5 @@
 """The limits on data size, open files, connections, watches and request size."""
 
-from __future__ import annotations
-
 import json
 import re
 import resource

@@ -1,7 +1,5 @@
 """Tests that HTTP/1, HTTP/2 and gRPC share the ports of real members."""
 
-from __future__ import annotations
-
 import shutil
 import socket
 import ssl

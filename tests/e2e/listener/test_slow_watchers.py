@@ -3,8 +3,6 @@
 tests/e2e/listener/test_hostile_clients.py covers a single such client.
 """
 
-from __future__ import annotations
-
 import json
 
 from loadtest.procfs import resident_mib

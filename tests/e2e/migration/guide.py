@@ -1,7 +1,5 @@
 """Extracts the example commands from the pages on migration."""
 
-from __future__ import annotations
-
 import re
 
 from tests.harness.paths import DOCS

@@ -1,7 +1,5 @@
 """Checks that `vard-http import` respects the limits of both servers."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.harness.clients.v2 import value_of, write

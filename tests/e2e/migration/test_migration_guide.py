@@ -1,7 +1,5 @@
 """Runs the commands in docs/guides/migration.md, with only addresses and paths replaced."""
 
-from __future__ import annotations
-
 import os
 import re
 import shlex

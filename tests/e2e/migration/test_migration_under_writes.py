@@ -3,8 +3,6 @@
 Set MOVED_KEYS, for example to 100000, to change the number of keys.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

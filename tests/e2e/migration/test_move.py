@@ -1,11 +1,9 @@
 """`vard-http move`, and how it handles timed-out writes and missed events."""
 
-from __future__ import annotations
-
 import signal
 from collections.abc import Iterator
 from contextlib import closing
-from typing import Any, TypeVar
+from typing import Any
 
 import pytest
 
@@ -22,8 +20,6 @@ from vard_http.client import Client, OutcomeUnknown
 from vard_http.client.requests import Call
 
 pytestmark = pytest.mark.etcd
-
-T = TypeVar("T")
 
 
 @pytest.fixture(scope="module")
@@ -90,7 +86,7 @@ class TimeoutClient(Client):
 
     arrives: bool | None = None
 
-    async def _call(self, call: Call[T]) -> T:
+    async def _call[T](self, call: Call[T]) -> T:
         if self.arrives is None or call.request.method == "GET":
             return await super()._call(call)
         if self.arrives:

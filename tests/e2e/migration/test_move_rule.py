@@ -1,7 +1,5 @@
 """The rule of `move` on real servers, to a gateway and back: TTLs, restarts and queues."""
 
-from __future__ import annotations
-
 import re
 import shutil
 import signal

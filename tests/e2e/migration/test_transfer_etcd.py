@@ -1,7 +1,5 @@
 """Tests that import data from running and stopped etcd servers, and export it back to them."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

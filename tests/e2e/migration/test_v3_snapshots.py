@@ -1,7 +1,5 @@
 """Tests that move v3 data between etcd and vard_http as snapshot files and data directories."""
 
-from __future__ import annotations
-
 import json
 import os
 from pathlib import Path

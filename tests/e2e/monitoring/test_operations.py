@@ -1,7 +1,5 @@
 """Tests of statistics, peer metrics, the metrics port and systemd notifications."""
 
-from __future__ import annotations
-
 import functools
 import json
 import re

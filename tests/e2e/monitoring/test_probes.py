@@ -1,7 +1,5 @@
 """The probes of members that lack a quorum or are learners, and their metrics."""
 
-from __future__ import annotations
-
 import json
 import re
 

@@ -1,8 +1,6 @@
 """The metrics about requests, and that etcd's alerts and dashboards find
 theirs."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import closing
 

@@ -1,7 +1,5 @@
 """Checks that invalid connections to the peer port are rejected, logged and harmless."""
 
-from __future__ import annotations
-
 import json
 import socket
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Checks that a follower catches up on more log than a message or buffer can hold."""
 
-from __future__ import annotations
-
 from tests.harness.clients.load import writing
 from tests.harness.clients.v2 import applied_state, wait_converged, write
 from tests.harness.servers.cluster import running_cluster

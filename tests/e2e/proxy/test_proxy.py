@@ -1,7 +1,5 @@
 """Tests of the v2 proxy mode, and compare its responses with those of etcd's proxy."""
 
-from __future__ import annotations
-
 import json
 import re
 import signal

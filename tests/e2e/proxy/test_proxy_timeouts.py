@@ -4,8 +4,6 @@ Where a flag has a finite default, the test sets a longer time and asserts a low
 that the flag has an effect, however slow the machine is.
 """
 
-from __future__ import annotations
-
 import contextlib
 import http.client
 import json

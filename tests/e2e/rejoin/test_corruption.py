@@ -1,7 +1,5 @@
 """Checks that a diverged member is detected, and rebuilt as `vardctl check` advises."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

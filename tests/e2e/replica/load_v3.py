@@ -3,8 +3,6 @@
 Like etcd's own client, each of them fails over to another member when a call fails.
 """
 
-from __future__ import annotations
-
 import itertools
 import threading
 import time

@@ -1,7 +1,5 @@
 """Tests of requests that are sent to a follower, and the indexes of a new cluster."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 

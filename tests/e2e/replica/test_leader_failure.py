@@ -1,7 +1,5 @@
 """Tests that kill, pause and terminate members, and check that no acknowledged write is lost."""
 
-from __future__ import annotations
-
 import signal
 from collections.abc import Iterator
 

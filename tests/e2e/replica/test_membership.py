@@ -1,7 +1,5 @@
 """Tests that add, remove and update members of a running cluster (v2 contract 13)."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

@@ -1,7 +1,5 @@
 """A member that has lost contact with the majority."""
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """Checks that a follower that is behind the leader's log catches up by a snapshot."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

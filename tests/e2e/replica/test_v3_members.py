@@ -1,7 +1,5 @@
 """Tests that add, promote and remove members, and transfer leadership, through the v3 API."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

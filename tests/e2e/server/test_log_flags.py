@@ -1,7 +1,5 @@
 """The flags for log output, format and level, on both etcd and vard_http."""
 
-from __future__ import annotations
-
 import json
 import re
 from pathlib import Path

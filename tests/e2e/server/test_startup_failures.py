@@ -1,7 +1,5 @@
 """Checks that a member that cannot start logs why, exits with 1 and changes no file."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Callable, Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Checks that a member with a full disk reports it, serves reads and loses no write."""
 
-from __future__ import annotations
-
 import contextlib
 import resource
 import signal

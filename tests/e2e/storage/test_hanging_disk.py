@@ -1,7 +1,5 @@
 """Checks that a member whose disk hangs still serves reads and can be stopped."""
 
-from __future__ import annotations
-
 import signal
 import time
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Kills a single member repeatedly while clients write to it."""
 
-from __future__ import annotations
-
 import json
 import threading
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """Checks that a member and `vard-http restore` write only to the data directory."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

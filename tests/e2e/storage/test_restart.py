@@ -1,7 +1,5 @@
 """The data, the indexes and the identity of a member after a restart."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """Checks that a client certificate has its user's permissions with each HTTP server."""
 
-from __future__ import annotations
-
 import json
 from base64 import b64decode
 

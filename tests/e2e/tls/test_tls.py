@@ -1,7 +1,5 @@
 """Tests of TLS for clients and between peers (v2 contract 16.4)."""
 
-from __future__ import annotations
-
 import json
 import os
 import resource
@@ -101,7 +99,7 @@ def test_unfinished_handshakes_do_not_exhaust_file_descriptors(authority: Author
 def test_tls_to_a_plain_port_is_closed(authority: Authority) -> None:
     with (
         secure_server(*authority.client_flags(authority.issue("server"))) as server,
-        pytest.raises(ssl.SSLError, match="EOF"),  # SSLZeroReturnError until Python 3.11.3
+        pytest.raises(ssl.SSLError, match="EOF"),
     ):
         https_status(server.port, authority.client(), "GET", "/version")
 

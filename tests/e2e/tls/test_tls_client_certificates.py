@@ -1,7 +1,5 @@
 """Which certificates etcd and vard_http accept on the client and peer ports."""
 
-from __future__ import annotations
-
 import ssl
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
@@ -51,7 +49,7 @@ def tls_peer_port(kind: Kind, flags: Sequence[str]) -> Iterator[int]:
 def is_accepted(port: int, context: ssl.SSLContext, target: str = "/version") -> bool:
     try:
         return https_status(port, context, "GET", target) == 200
-    except (ssl.SSLError, ConnectionError):
+    except ssl.SSLError, ConnectionError:
         return False
 
 

@@ -1,7 +1,5 @@
 """Fixtures that provide one shared three-member cluster, and a browser for each test module."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

@@ -4,8 +4,6 @@ They use only clicks, without shortcuts or deep links. Each yields the page and 
 every step. test_jobs.py runs them as tests, and scripts/ui_walkthroughs.py records them.
 """
 
-from __future__ import annotations
-
 import contextlib
 import re
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The steps that the UI tests share, both in the browser and through the APIs."""
 
-from __future__ import annotations
-
 import base64
 import contextlib
 import itertools

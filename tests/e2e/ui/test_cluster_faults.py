@@ -1,7 +1,5 @@
 """What the web UI shows during partitions and elections."""
 
-from __future__ import annotations
-
 import re
 import time
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Tests that call the endpoints below /ui over HTTP, without a browser."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import contextlib

@@ -1,7 +1,5 @@
 """Browser tests that run the walkthroughs of tests/e2e/ui/jobs.py and an undo."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -1,7 +1,5 @@
 """The Keys and Events views for v2 while other clients write."""
 
-from __future__ import annotations
-
 import json
 import re
 

@@ -1,7 +1,5 @@
 """Sends a real member's /ui the requests that a foreign page would cause."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

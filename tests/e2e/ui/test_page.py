@@ -1,7 +1,5 @@
 """The Cluster view, sign-in and failover with three real members."""
 
-from __future__ import annotations
-
 import functools
 import json
 import re

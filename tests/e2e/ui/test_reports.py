@@ -1,7 +1,5 @@
 """The Traffic, Storage and Locks views, on a server of their own."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """The editor's safeguards: validation, diffs, masking, read-only mode."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

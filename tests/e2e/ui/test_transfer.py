@@ -1,7 +1,5 @@
 """Tests of that export, import and rename agree with vardctl, for both APIs."""
 
-from __future__ import annotations
-
 import json
 import re
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests that call the web UI's endpoints for v3 keys and their history, without a browser."""
 
-from __future__ import annotations
-
 import base64
 import json
 import time

@@ -1,7 +1,5 @@
 """v3 keys in the web UI: history, leases, paging and permissions."""
 
-from __future__ import annotations
-
 import re
 import time
 from collections.abc import Iterator

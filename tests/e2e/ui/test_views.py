@@ -1,7 +1,5 @@
 """Tests of each view for accessibility and overflow at phone and tablet widths."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

@@ -1,7 +1,5 @@
 """`vard-http gateway`, which serves the v2 API on top of a v3-only server."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor

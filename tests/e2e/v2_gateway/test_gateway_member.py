@@ -1,7 +1,5 @@
 """Tests of --v2-data=v3:PREFIX, with which members serve v2 from their own v3 store."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import pytest

@@ -1,7 +1,5 @@
 """Checks that v3 users and roles govern v2 requests, in a gateway and with --v2-data."""
 
-from __future__ import annotations
-
 import json
 from base64 import b64encode
 from collections.abc import Iterator

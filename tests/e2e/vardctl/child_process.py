@@ -1,7 +1,5 @@
 """Runs vardctl as a separate process, for tests of signals and terminals."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import pty

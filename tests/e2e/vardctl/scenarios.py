@@ -3,8 +3,6 @@
 test_scenarios.py checks the output, and scripts/terminal_images.py renders it for the docs.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re

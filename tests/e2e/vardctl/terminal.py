@@ -1,7 +1,5 @@
 """Runs vardctl with a terminal as its output."""
 
-from __future__ import annotations
-
 import contextlib
 import io
 

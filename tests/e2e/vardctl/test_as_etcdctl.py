@@ -4,8 +4,6 @@ The commands of a table run in order, each client against its own fresh member. 
 and stderr must be equal, apart from the intended differences that `comparable` removes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import closing
 

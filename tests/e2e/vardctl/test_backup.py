@@ -1,7 +1,5 @@
 """Tests that run `vardctl backup` against a running member and on stopped data directories."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Tests that compare vardctl with etcdctl on a member that requires client certificates."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 

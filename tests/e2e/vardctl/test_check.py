@@ -1,7 +1,5 @@
 """How `vardctl check` formats its findings and chooses its exit status."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.harness.samples.cluster_snapshots import healthy_metrics

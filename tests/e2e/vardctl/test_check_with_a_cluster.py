@@ -1,7 +1,5 @@
 """Tests that run `vardctl check` against real members, some of which are paused or killed."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -1,7 +1,5 @@
 """Tests of shell completion of vardctl's commands, flags and a real member's keys."""
 
-from __future__ import annotations
-
 import json
 import os
 import shlex

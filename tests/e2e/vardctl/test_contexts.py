@@ -1,7 +1,5 @@
 """`vardctl context`, and the precedence of contexts, variables and flags."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Checks that vardctl discovers its endpoints in DNS SRV records."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from tests.e2e.compat.dns_discovery import client_with_dns

@@ -1,7 +1,5 @@
 """Tests that run `vardctl dump` and `vardctl load` against a real member."""
 
-from __future__ import annotations
-
 import json
 import re
 import stat

@@ -1,7 +1,5 @@
 """Tests that check, with fake clients, how `dump` reads a subtree and how `load` writes one."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 from email.utils import formatdate

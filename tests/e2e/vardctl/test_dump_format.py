@@ -1,7 +1,5 @@
 """The layout of dump files, their validation, and that they lose no data."""
 
-from __future__ import annotations
-
 import base64
 import json
 

@@ -3,8 +3,6 @@
 Neither the edited text nor a concurrent write by another client may be lost.
 """
 
-from __future__ import annotations
-
 import shlex
 import sys
 import tempfile

@@ -1,7 +1,5 @@
 """Checks how client errors are converted to messages and exit statuses."""
 
-from __future__ import annotations
-
 import pytest
 
 from vard_http._vardctl.output.console import ExitCode, from_client_error

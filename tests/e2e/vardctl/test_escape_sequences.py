@@ -1,7 +1,5 @@
 """Checks that untrusted text cannot control the terminal and is unchanged in a pipe."""
 
-from __future__ import annotations
-
 import ast
 import contextlib
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Checks that every help page has an example, and that the examples succeed."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Iterator
 from pathlib import Path

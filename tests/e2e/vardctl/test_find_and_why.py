@@ -1,7 +1,5 @@
 """Tests that run `vardctl find` and `vardctl why`, which query both APIs."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from typing import Any

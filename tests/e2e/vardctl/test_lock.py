@@ -1,7 +1,5 @@
 """Tests that run `vardctl lock` and `vardctl elect` as real processes and send them signals."""
 
-from __future__ import annotations
-
 import re
 import signal
 import sys

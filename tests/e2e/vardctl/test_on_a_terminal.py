@@ -1,7 +1,5 @@
 """The extra output that vardctl prints only on a terminal."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 

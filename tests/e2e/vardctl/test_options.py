@@ -1,7 +1,5 @@
 """Tests of vardctl's global options, their environment variables, and flag parsing."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from unittest import mock

@@ -1,7 +1,5 @@
 """Checks how the descendants of a process are found in /proc."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests that type the everyday tasks from scenarios.py into a real terminal (tmux)."""
 
-from __future__ import annotations
-
 import re
 import shutil
 

@@ -1,7 +1,5 @@
 """What `vardctl status` prints for responding and unreachable members."""
 
-from __future__ import annotations
-
 import json
 import os
 import pty

@@ -1,7 +1,5 @@
 """Checks that `top`, `bench` and `import` have the options and output of release 0.1."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from pathlib import Path

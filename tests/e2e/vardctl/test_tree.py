@@ -1,7 +1,5 @@
 """The lines that `vardctl tree` draws, and how it shortens values."""
 
-from __future__ import annotations
-
 import pytest
 
 from vard_http._vardctl.commands.data.tree import draw

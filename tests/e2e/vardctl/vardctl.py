@@ -1,7 +1,5 @@
 """Lets vardctl stand in for etcdctl in the compatibility tests' command tables."""
 
-from __future__ import annotations
-
 import re
 import sys
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Starts a headless Chromium and fails a test on console errors or CSP violations."""
 
-from __future__ import annotations
-
 import contextlib
 import re
 import shutil

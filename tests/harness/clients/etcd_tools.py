@@ -1,7 +1,5 @@
 """Runs etcd's own command-line tools."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 from pathlib import Path

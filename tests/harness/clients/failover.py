@@ -1,7 +1,5 @@
 """Provides v2 clients that fail over between members, as etcd's own clients do."""
 
-from __future__ import annotations
-
 import json
 from collections import deque
 from collections.abc import Iterable, Mapping

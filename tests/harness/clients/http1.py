@@ -1,7 +1,5 @@
 """Parses HTTP/1.x responses without I/O, and preserves their exact form."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass, field
 from enum import Enum

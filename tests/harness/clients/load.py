@@ -1,7 +1,5 @@
 """Runs v2 clients in the background, and checks that no acknowledged write is lost."""
 
-from __future__ import annotations
-
 import itertools
 import json
 import threading

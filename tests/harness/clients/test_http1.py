@@ -1,7 +1,5 @@
 """Tests that feed responses to the parser, both whole and byte by byte."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.harness.clients.http1 import Framing, MalformedResponse, ResponseParser

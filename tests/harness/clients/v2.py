@@ -1,7 +1,5 @@
 """Sends v2 requests to members, inspects their state, and waits for conditions."""
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import Mapping, Sequence

@@ -1,7 +1,5 @@
 """Calls a server's v3 API through its JSON gateway."""
 
-from __future__ import annotations
-
 from base64 import b64decode, b64encode
 from typing import Any
 

@@ -5,8 +5,6 @@ tests/data/golden/ORIGIN has the format. This command replays those of etcd 3.4.
 python -m tests.harness.clients.v3_golden etcd|vard [SCENARIO...]
 """
 
-from __future__ import annotations
-
 import json
 import sys
 import time

@@ -3,8 +3,6 @@
 Requests and results have the format of the golden file (tests/data/golden/ORIGIN).
 """
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import http.client
@@ -99,7 +97,6 @@ class Stream:
     def __init__(self, channel: grpc.Channel, request: Json) -> None:
         self._request_type, self._response_type = types_of(request["method"])
         self._requests: queue.SimpleQueue[bytes | None] = queue.SimpleQueue()
-        # This is not a SimpleQueue, whose `get` can ignore its timeout in Python 3.11.
         self._responses: queue.Queue[Json] = queue.Queue()
         metadata = list(request.get("metadata", {}).items())
         self._call = channel.stream_stream(f"/{request['method']}")(

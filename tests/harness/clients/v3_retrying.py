@@ -1,7 +1,5 @@
 """Adds retries and watches to the v3 JSON client of tests/harness/clients/v3.py."""
 
-from __future__ import annotations
-
 import urllib.request
 from base64 import b64decode
 from typing import Any

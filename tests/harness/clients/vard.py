@@ -1,7 +1,5 @@
 """A blocking client of vard's protocol that sends what vard's own client sends."""
 
-from __future__ import annotations
-
 import contextlib
 import socket
 import ssl
@@ -79,7 +77,7 @@ def send_to_leader(
             try:
                 with VardClient(port, client, timeout=2.0) as connection:
                     response = connection.request(text)
-            except (OSError, ConnectionEnded):
+            except OSError, ConnectionEnded:
                 continue
             if not response.startswith("NotLeader "):
                 return response

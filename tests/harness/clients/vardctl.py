@@ -1,7 +1,5 @@
 """Runs vardctl inside the test process, which is far faster than starting a new one."""
 
-from __future__ import annotations
-
 import contextlib
 import io
 import json

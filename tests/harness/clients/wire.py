@@ -1,7 +1,5 @@
 """A blocking HTTP/1.1 client that sends exactly the bytes it is given."""
 
-from __future__ import annotations
-
 import select
 import socket
 import time
@@ -70,7 +68,7 @@ class Connection:
         self._socket.settimeout(self.timeout)
         try:
             self._socket.sendall(data)
-        except (BrokenPipeError, ConnectionResetError):
+        except BrokenPipeError, ConnectionResetError:
             return
 
     def half_close(self) -> None:

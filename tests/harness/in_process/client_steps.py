@@ -1,12 +1,10 @@
 """Drives the client's operations without I/O, by supplying the outcome of each step."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Callable, Mapping
 from concurrent.futures import ThreadPoolExecutor
-from typing import Any, TypeVar
+from typing import Any
 from urllib.parse import parse_qsl
 
 from vard_http.client.model import Response
@@ -21,8 +19,6 @@ from vard_http.client.transport.exchange import (
     Pause,
     Step,
 )
-
-T = TypeVar("T")
 
 REFUSED = Failure("connection refused", sent=False)
 RESET = Failure("connection reset", sent=True)
@@ -53,7 +49,7 @@ def open_long_poll(index: int, **headers: str) -> Open:
     return Open(make_response(200, None, index, **headers))
 
 
-def play(operation: Operation[T], *outcomes: Outcome) -> tuple[T, list[Step]]:
+def play[T](operation: Operation[T], *outcomes: Outcome) -> tuple[T, list[Step]]:
     """Feeds `outcomes` to an operation. Returns its result and its steps other than pauses."""
     steps: list[Step] = []
     waiting = list(outcomes)
@@ -68,7 +64,7 @@ def play(operation: Operation[T], *outcomes: Outcome) -> tuple[T, list[Step]]:
     return result, steps
 
 
-def drive(
+def drive[T](
     operation: Operation[T],
     respond: Callable[[Attempt | Listen], Outcome],
     pause: Callable[[float], None] = lambda seconds: None,

@@ -1,7 +1,5 @@
 """Serves the HTTP API of a one-member cluster in process, on a socket or a fake transport."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import functools

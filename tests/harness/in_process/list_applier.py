@@ -1,7 +1,5 @@
 """An applier from an imaginary future version, for tests of upgrades."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from typing import Final
 

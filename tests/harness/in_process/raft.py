@@ -1,9 +1,7 @@
 """Builds Raft cores in a given state and collects the messages that they send."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 from vard_http.raft import (
     CONFIGURATION,
@@ -25,8 +23,6 @@ from vard_http.raft import (
 )
 from vard_http.raft.log import Archive
 from vard_http.raft.messages import RequestVote, RequestVoteReply
-
-M = TypeVar("M")
 
 SETTINGS = Settings(heartbeat_interval=100, election_timeout=1000, initial_election_advance=False)
 THREE = Configuration((1, 2, 3))
@@ -96,12 +92,12 @@ def sent_messages(raft: Raft) -> list[tuple[int, AnyMessage]]:
     return [sent for ready in drain_ready(raft) for sent in ready.appends + ready.messages]
 
 
-def sent_to(raft: Raft, target: int, kind: type[M]) -> list[M]:
+def sent_to[M](raft: Raft, target: int, kind: type[M]) -> list[M]:
     """Runs a Ready cycle and returns the messages of one type for `target`."""
     return [m for to, m in sent_messages(raft) if to == target and isinstance(m, kind)]
 
 
-def reply_to(raft: Raft, source: int, message: AnyMessage, kind: type[M]) -> M:
+def reply_to[M](raft: Raft, source: int, message: AnyMessage, kind: type[M]) -> M:
     """Delivers `message` and returns the single reply of this type."""
     raft.step(source, message)
     (reply,) = sent_to(raft, source, kind)

@@ -1,7 +1,5 @@
 """Fixtures that provide running clusters of one and of three replicas."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Runs real replicas in one event loop, with real storage and an in-memory network."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 import time

@@ -1,7 +1,5 @@
 """Serializes, restores and hashes v2 stores for tests."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 
 from vard_http._statemachine.v2 import Store, digest_in_slices, encode_store_snapshot

@@ -1,7 +1,5 @@
 """Helpers for the store's tests: a fixed time, shortcuts and random commands."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The v3 store's Rows protocol in memory, for tests."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from msgspec.structs import astuple

@@ -1,7 +1,5 @@
 """A vard client that drives a VardSession without a socket."""
 
-from __future__ import annotations
-
 from tests.harness.in_process.http_api import FakeTransport
 from vard_http._api.vard.codec import take_frame
 from vard_http._api.vard.session import VardServer, VardSession

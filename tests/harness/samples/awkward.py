@@ -1,7 +1,5 @@
 """Keys and values that tools tend to alter, and a store that reads and writes them exactly."""
 
-from __future__ import annotations
-
 from typing import Final
 from urllib.parse import quote
 

@@ -1,7 +1,5 @@
 """Provides recorded etcd directories and sample data for the backup tests."""
 
-from __future__ import annotations
-
 import tarfile
 from pathlib import Path
 
@@ -23,8 +21,6 @@ from vard_http._statemachine.vard_sessions import ClientRequest
 def unpack(name: str, directory: Path) -> Path:
     """Extracts a recorded data directory of etcd into `directory`."""
     with tarfile.open(RECORDED / f"{name}.tar.xz") as archive:
-        # Debian 12's Python, 3.11.2, has no filters yet; newer ones warn without.
-        archive.extraction_filter = getattr(tarfile, "data_filter", None)
         archive.extractall(directory)
     # The recordings have no v3 keys, and omit the database.
     if snapshots := sorted(directory.glob("member/snap/*.snap")):

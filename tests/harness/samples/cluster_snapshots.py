@@ -1,7 +1,5 @@
 """Builds members, metrics and ClusterSnapshots for tests that start no server."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import replace
 from typing import Any

@@ -4,8 +4,6 @@ The import tests compare an imported cluster with that record.
 `python -m tests.harness.samples.etcd_content` regenerates the files in tests/data/etcd-3.4.23.
 """
 
-from __future__ import annotations
-
 import io
 import json
 import tarfile

@@ -4,8 +4,6 @@ They use the key /raw, which has no TTL and which no other step touches. The res
 requests are compared as raw bytes, so they must not contain times or unordered listings.
 """
 
-from __future__ import annotations
-
 _HOST = b"Host: localhost\r\n"
 _GET = b"GET /v2/keys/raw HTTP/1.1\r\n"
 

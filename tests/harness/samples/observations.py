@@ -1,7 +1,5 @@
 """Builds Observations of a healthy cluster, which tests then modify."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

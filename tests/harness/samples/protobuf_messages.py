@@ -1,7 +1,5 @@
 """Lists our protobuf messages, fills them at random, and declares them for Google's codec."""
 
-from __future__ import annotations
-
 import enum
 import random
 from typing import Any

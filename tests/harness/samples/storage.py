@@ -1,7 +1,5 @@
 """Builds sample entries, snapshots, rows and schemas for the storage tests."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Writes and reads the data that an upgrade must keep."""
 
-from __future__ import annotations
-
 import json
 import random
 import sqlite3

@@ -1,7 +1,5 @@
 """Lists the keys, values, parameters and targets that random v2 requests are built from."""
 
-from __future__ import annotations
-
 from urllib.parse import quote_plus
 
 # These path segments are written as in a target. There are few, so that requests collide.

@@ -1,7 +1,5 @@
 """Issues and revokes certificates, and runs TLS handshakes in memory."""
 
-from __future__ import annotations
-
 import ssl
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta

@@ -1,7 +1,5 @@
 """Runs a cluster in which each member is a real process."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import time
@@ -95,7 +93,7 @@ def leader_name(server: Server) -> str | None:
             response = connection.request("GET", "/v2/members/leader")
             if response.status == 404:
                 return _leader_by_v3(connection)
-    except (OSError, ConnectionEnded, ReadTimeout, MalformedResponse):
+    except OSError, ConnectionEnded, ReadTimeout, MalformedResponse:
         return None
     if response.status != 200:
         return None

@@ -1,7 +1,5 @@
 """Runs `vard-http dev` as a subprocess, sends it commands and reads its output."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import queue
@@ -108,7 +106,7 @@ def is_alive(pid: int) -> bool:
     """Returns whether the process exists and is not a zombie."""
     try:
         state = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0]
-    except (ProcessLookupError, FileNotFoundError):
+    except ProcessLookupError, FileNotFoundError:
         return False
     return state != "Z"
 

@@ -1,7 +1,5 @@
 """Provides cluster views and port ranges for the tests of `vard-http dev`."""
 
-from __future__ import annotations
-
 import os
 
 from vard_http._cli.dev.view import ClusterView, NodeView, Process

@@ -1,7 +1,5 @@
 """Starts members that bootstrap through etcd's v2 discovery protocol."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import ExitStack
 from uuid import uuid4

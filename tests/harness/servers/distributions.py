@@ -1,7 +1,5 @@
 """Builds the sdist and the wheel, and installs the wheel into a new environment."""
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

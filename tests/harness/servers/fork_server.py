@@ -140,7 +140,7 @@ def _serve(connection):
     while True:
         try:
             request = connection.recv()
-        except (EOFError, ConnectionResetError):
+        except EOFError, ConnectionResetError:
             sys.exit()
         match request:
             case ("fork", arguments, environment, log_path, limits):

@@ -1,7 +1,5 @@
 """Runs servers that provide the v2 API on top of a v3 store."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager

@@ -1,7 +1,5 @@
 """Judges whether something that a long run measures has stopped growing."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 from collections.abc import Iterator, Sequence

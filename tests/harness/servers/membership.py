@@ -1,7 +1,5 @@
 """Adds, removes and updates members through the v2 members API."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager

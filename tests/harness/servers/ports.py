@@ -1,7 +1,5 @@
 """Leases loopback ports, so that concurrent test processes never pick the same one."""
 
-from __future__ import annotations
-
 import fcntl
 import os
 import random

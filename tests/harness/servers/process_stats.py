@@ -1,7 +1,5 @@
 """Reads a server's memory and CPU usage from /proc."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Runs etcd or vard_http as a process, with the same flags for both."""
 
-from __future__ import annotations
-
 import atexit
 import functools
 import hashlib

@@ -1,7 +1,5 @@
 """Runs a command with a read-only file system, except for one directory."""
 
-from __future__ import annotations
-
 ONLY_ONE_WRITABLE = """
 set -e
 mount --bind "$0" "$0"

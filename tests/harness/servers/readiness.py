@@ -1,7 +1,5 @@
 """Checks whether a server has joined its cluster and serves clients."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 
@@ -25,7 +23,7 @@ def is_ready(port: int, members: int, *, fresh: bool) -> bool:
             if leader == 404:
                 return _index(connection) >= (2 * members + 1 if fresh else 1)
             return leader == 200 and (not fresh or _has_settled(connection, members))
-    except (OSError, ConnectionEnded, ReadTimeout, MalformedResponse):
+    except OSError, ConnectionEnded, ReadTimeout, MalformedResponse:
         return False
 
 

@@ -1,7 +1,5 @@
 """Issues certificates, runs members that use TLS, and sends HTTPS requests."""
 
-from __future__ import annotations
-
 import contextlib
 import http.client
 import ssl

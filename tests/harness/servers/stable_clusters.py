@@ -1,7 +1,5 @@
 """Starts clusters that keep their leader even on an overloaded machine."""
 
-from __future__ import annotations
-
 from contextlib import AbstractContextManager
 
 from tests.harness.servers.cluster import Cluster, running_cluster

@@ -1,7 +1,5 @@
 """The process harness against etcd, and the fork server against vard_http."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys
@@ -110,7 +108,7 @@ def _is_running(pid: int) -> bool:
     try:
         os.kill(pid, 0)
         state = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0]
-    except (ProcessLookupError, FileNotFoundError):
+    except ProcessLookupError, FileNotFoundError:
         return False
     return state != "Z"
 

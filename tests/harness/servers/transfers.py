@@ -1,7 +1,5 @@
 """Runs `vard-http backup`, `restore` and `import`, and starts the restored clusters."""
 
-from __future__ import annotations
-
 import contextlib
 import io
 import json

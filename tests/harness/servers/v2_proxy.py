@@ -1,7 +1,5 @@
 """Runs etcd or vard_http as a v2 proxy."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 from typing import Self

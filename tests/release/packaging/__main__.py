@@ -1,7 +1,5 @@
 """Installs the wheel in dist/ into a new environment and tests it, for `make dist`."""
 
-from __future__ import annotations
-
 import sys
 import tempfile
 from pathlib import Path

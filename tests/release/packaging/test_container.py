@@ -1,7 +1,5 @@
 """The Dockerfile and the compose file, as far as possible without Docker."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import sys

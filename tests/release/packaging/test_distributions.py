@@ -1,7 +1,5 @@
 """The contents of the sdist and the wheel, and that the installed wheel works."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Checks that the examples in the docs work, and that the files they name exist."""
 
-from __future__ import annotations
-
 import ast
 import re
 import shutil

@@ -1,7 +1,5 @@
 """Checks that the example configuration file lists every effective setting with a valid value."""
 
-from __future__ import annotations
-
 import functools
 import re
 

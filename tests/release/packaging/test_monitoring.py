@@ -1,7 +1,5 @@
 """Checks that the alerts and the dashboard query existing metrics."""
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

@@ -1,7 +1,5 @@
 """Runs the code in docs/reference/http-servers.md that mounts the API, and compares its test."""
 
-from __future__ import annotations
-
 import re
 import signal
 import subprocess

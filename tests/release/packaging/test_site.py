@@ -1,7 +1,5 @@
 """Checks that `make docs` builds a complete, self-contained site without broken links."""
 
-from __future__ import annotations
-
 import re
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """Checks that systemd accepts the unit file, and that the unit confines the service."""
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

@@ -1,7 +1,5 @@
 """Checks that a write on one connection costs each member a bounded number of system calls."""
 
-from __future__ import annotations
-
 import contextlib
 import re
 import shutil

@@ -1,13 +1,12 @@
 """Lists the documented Python names, commands, flags and variables of `vard_http`."""
 
-from __future__ import annotations
-
 import contextlib
 import enum
 import importlib
 import inspect
 import pkgutil
 import re
+from annotationlib import Format, get_annotations
 from collections.abc import Iterator
 
 import click
@@ -77,7 +76,7 @@ def attributes(kind: type) -> set[str]:
     names = PROTOCOLS & set(dir(kind))
     for base in kind.__mro__:
         if base.__module__.startswith("vard_http"):
-            own = {*vars(base), *inspect.get_annotations(base)}
+            own = {*vars(base), *get_annotations(base, format=Format.STRING)}
             with contextlib.suppress(KeyError, OSError, TypeError):  # none, or a generated one
                 source = inspect.getsource(vars(base)["__init__"])
                 own.update(re.findall(r"self\.(\w+)(?:: [^=\n]+)? = ", source))
@@ -88,7 +87,7 @@ def attributes(kind: type) -> set[str]:
 def parameters(path: str, function) -> Iterator[str]:
     """Yields a line for each way to pass a parameter, and one for each optional parameter."""
     try:
-        declared = inspect.signature(function).parameters.values()
+        declared = inspect.signature(function, annotation_format=Format.STRING).parameters.values()
     except ValueError:  # an exception without a constructor of its own
         return
     for position, parameter in enumerate(each for each in declared if each.name != "self"):

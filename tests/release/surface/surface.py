@@ -1,7 +1,5 @@
 """Returns the current and the recorded public surface, each as a set of lines."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from contextlib import ExitStack

@@ -1,7 +1,5 @@
 """Checks that every public name, flag, route and metric of a release still exists."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -4,8 +4,6 @@ test_next_version.py starts it with `python -m tests.release.upgrade.next_versio
 appends the request body to a replicated list, and `GET /lists` returns the list.
 """
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from collections.abc import Sequence

@@ -1,8 +1,6 @@
 """Checks a rolling upgrade: a new log command is rejected until all members support
 it."""
 
-from __future__ import annotations
-
 import json
 
 from tests.harness.clients.load import writing

@@ -1,7 +1,5 @@
 """Upgrades a cluster of the last release under load, one member at a time."""
 
-from __future__ import annotations
-
 import random
 from contextlib import closing
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Fuzzes for a given time: `python -m tests.simulated.fuzz --seconds 600 --target http`."""
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import importlib.util

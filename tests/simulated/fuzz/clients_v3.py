@@ -1,7 +1,5 @@
 """Targets that send malformed HTTP/2 and JSON to the v3 API. It must not crash or log errors."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from typing import Any

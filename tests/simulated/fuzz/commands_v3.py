@@ -3,8 +3,6 @@
 A command that raised while being applied would stop every member, and again after each restart.
 """
 
-from __future__ import annotations
-
 import msgspec
 from hypothesis import strategies as st
 
@@ -109,7 +107,7 @@ def check_commands(bodies: list[tuple[str, bytes]]) -> None:
     for index, (kind, body) in enumerate(bodies, 1):
         try:
             applier.check(kind, body)
-        except (ValueError, msgspec.MsgspecError, RecursionError):  # as the leader does
+        except ValueError, msgspec.MsgspecError, RecursionError:  # as the leader does
             continue
         outcome = finished(applier.apply(index, kind, body))
         assert outcome is not None

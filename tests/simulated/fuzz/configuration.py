@@ -1,7 +1,5 @@
 """Loads the configuration from arbitrary flags, environment variables and files."""
 
-from __future__ import annotations
-
 import atexit
 import contextlib
 import tempfile

@@ -4,8 +4,6 @@ Disks lose, alter and misdirect data in place. They do not insert or remove byte
 edits here.
 """
 
-from __future__ import annotations
-
 import atexit
 import contextlib
 import functools

@@ -3,8 +3,6 @@
 A dump's checksums would catch every mutation, so dumps are also tried with recomputed checksums.
 """
 
-from __future__ import annotations
-
 import contextlib
 from io import BytesIO
 from typing import NamedTuple
@@ -79,7 +77,7 @@ def check_commands(log: list[bytes]) -> None:
         before = machine.digest()
         try:
             command = machine.decode(data)
-        except (UnknownCommand, ValueError):
+        except UnknownCommand, ValueError:
             assert machine.digest() == before
             continue
         outcome = machine.apply(1, command)

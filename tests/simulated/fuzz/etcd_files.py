@@ -1,7 +1,5 @@
 """Targets that mutate the files of an etcd data directory and pass them to the importer."""
 
-from __future__ import annotations
-
 import atexit
 import contextlib
 import shutil

@@ -4,8 +4,6 @@
 libFuzzer ends the process when the time is up.
 """
 
-from __future__ import annotations
-
 import gc
 import hashlib
 import sys

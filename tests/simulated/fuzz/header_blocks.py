@@ -1,7 +1,5 @@
 """Decodes the same HPACK header blocks with our decoder and with the `hpack` package."""
 
-from __future__ import annotations
-
 import hpack
 from hypothesis import strategies as st
 

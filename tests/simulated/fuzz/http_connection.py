@@ -5,8 +5,6 @@ parsers either see the same requests or reject the stream. So every request that
 parsers accepts must be listed in `http_oracle`, with a reason.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """Parses a request stream with aiohttp, and lists where our parser may differ."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import Callable, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Generates streams of valid and malformed HTTP/1 requests."""
 
-from __future__ import annotations
-
 from hypothesis import strategies as st
 
 from tests.simulated.fuzz.mutations import CUTS, Stream, edited, edits

@@ -1,7 +1,5 @@
 """Fuzzes the JSON parsers for member requests and for v2 users and roles."""
 
-from __future__ import annotations
-
 import contextlib
 
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """A fake member without a disk or peers, for the fuzz targets."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import cast
 

@@ -1,7 +1,5 @@
 """Mutates valid bytes, which is how the targets get inputs for structured formats."""
 
-from __future__ import annotations
-
 import itertools
 import struct
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Measures how much of a parser the inputs of a target execute."""
 
-from __future__ import annotations
-
 import json
 import tempfile
 from collections import Counter

@@ -1,7 +1,5 @@
 """Targets that fuzz the peer port: its frames, both sides of the handshake, and connections."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Sequence

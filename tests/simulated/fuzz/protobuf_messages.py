@@ -1,7 +1,5 @@
 """Decodes the same bytes with both of our protobuf decoders, and with Google's."""
 
-from __future__ import annotations
-
 import random
 from typing import NamedTuple
 from unittest.mock import patch

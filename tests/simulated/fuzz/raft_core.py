@@ -3,8 +3,6 @@
 No message may crash a member, either immediately or at its next start.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """Defines a fuzz target and runs it with hypothesis."""
 
-from __future__ import annotations
-
 import importlib
 import signal
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """Collects all fuzz targets by name."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 

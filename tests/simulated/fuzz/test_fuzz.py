@@ -1,7 +1,5 @@
 """Runs each fuzz target on a fixed set of inputs. `python -m tests.simulated.fuzz` tries more."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.simulated.fuzz.parser_coverage import ParserCoverage

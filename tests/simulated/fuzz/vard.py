@@ -1,7 +1,5 @@
 """Sends valid and malformed requests to the port of vard's own protocol."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 import re

@@ -3,8 +3,6 @@
 The result is compared with a direct reading of RFC 6455, which shares no code with wsproto.
 """
 
-from __future__ import annotations
-
 import asyncio
 import codecs
 import itertools

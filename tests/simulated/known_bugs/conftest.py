@@ -1,7 +1,5 @@
 """Makes the three-member cluster fixture available to these tests."""
 
-from __future__ import annotations
-
 from tests.harness.in_process.replica_fixtures import trio
 
 __all__ = ["trio"]

@@ -1,7 +1,5 @@
 """Runs Raft cores without disks or clocks, and lets a test route their messages."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable
 
 from tests.harness.in_process.raft import drain_ready, server, time_out

@@ -1,7 +1,5 @@
 """Copies a data directory as a crash would leave it, and reads such copies."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """Runs a single in-process member and sends requests to it."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

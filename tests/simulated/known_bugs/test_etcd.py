@@ -1,7 +1,5 @@
 """Tests of for bugs that etcd once had, in its v2 and v3 stores and around them."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 import threading

@@ -1,7 +1,5 @@
 """Tests of for bugs found in PySyncObj, the best-known Raft library for Python."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Tests of for the 2015 bug in Raft's single-server membership changes."""
 
-from __future__ import annotations
-
 import contextlib
 
 import pytest

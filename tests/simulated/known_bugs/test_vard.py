@@ -4,8 +4,6 @@ vard is Verdi's key-value store. None of the bugs was in its verified protocol; 
 unverified shim that handles parsing, files and sockets.
 """
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import os

@@ -1,7 +1,5 @@
 """Tests of for further bugs in the unverified shim (Shim.ml) of Verdi's vard store."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 from pathlib import Path

@@ -6,8 +6,6 @@ can therefore be left out without changing the others, which is how a run is min
 python -m tests.simulated.simulator --profile chaos --seeds 0:1000 --steps 2000
 """
 
-from __future__ import annotations
-
 import argparse
 import gc
 import random

@@ -4,8 +4,6 @@ Properties have Verdi's names where it has one. The checker keeps ghost state th
 has, such as which votes were granted and which entries are committed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
 from typing import Protocol
 

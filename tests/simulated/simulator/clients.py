@@ -1,7 +1,5 @@
 """Simulates clients that write numbered values and read linearizably at any server."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from itertools import count
 from random import Random

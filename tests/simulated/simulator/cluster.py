@@ -1,7 +1,5 @@
 """Assembles a simulated cluster: servers, network, clients, nemesis and checker."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Sequence
 from random import Random

@@ -1,7 +1,5 @@
 """Runs one seed on Raft cores: it injects faults, then checks that they recover."""
 
-from __future__ import annotations
-
 from tests.simulated.simulator.cluster import Cluster
 from tests.simulated.simulator.durability import require
 from tests.simulated.simulator.failure import build_failure

@@ -1,7 +1,5 @@
 """Formats messages, entries and writes for simulation traces."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

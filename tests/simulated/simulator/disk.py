@@ -1,7 +1,5 @@
 """Simulates the storage that survives a crash. Every write is atomic."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from vard_http.raft import Configuration, Entry, HardState, Ready, Recovered, SnapshotMeta

@@ -1,7 +1,5 @@
 """Checks that a server persists its term, vote and entries before it announces them."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Protocol
 

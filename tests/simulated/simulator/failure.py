@@ -1,7 +1,5 @@
 """The exception that reports a failed simulation run."""
 
-from __future__ import annotations
-
 
 class SimulationFailed(AssertionError):
     """Reports a failed run.

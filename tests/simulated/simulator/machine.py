@@ -1,7 +1,5 @@
 """The simulated state machine: a digest of all entries and a configuration."""
 
-from __future__ import annotations
-
 from zlib import crc32
 
 import msgspec

@@ -1,7 +1,5 @@
 """Injects random faults: crashes, partitions and badly timed operator actions."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from random import Random
 from typing import Final

@@ -1,19 +1,14 @@
 """Simulates a network that loses, duplicates, delays and reorders messages."""
 
-from __future__ import annotations
-
 import math
 from collections import Counter, defaultdict
 from collections.abc import Callable, Collection
 from dataclasses import dataclass
-from typing import Generic, TypeVar
 
 import msgspec
 
 from tests.simulated.simulator.schedule import Schedule, bits
 from tests.simulated.simulator.scheduler import Scheduler
-
-Message = TypeVar("Message")
 
 
 @dataclass(frozen=True)
@@ -51,7 +46,7 @@ class Link:
         return self._free_at
 
 
-class Network(Generic[Message]):
+class Network[Message]:
     """Delivers each message independently, so any two may be reordered.
 
     `unit` is one millisecond in scheduler time. What happens to the n-th message on a link depends
@@ -177,7 +172,7 @@ def _encoded_size(message: object) -> int:
     return len(msgspec.msgpack.encode(message))
 
 
-def _same(message: Message) -> Message:
+def _same[Message](message: Message) -> Message:
     return message
 
 

@@ -5,8 +5,6 @@ office, and the first message of the new term ends that. So whole links have to 
 election has to fit into the lag. Independent faults hardly ever combine in that way.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from random import Random
 

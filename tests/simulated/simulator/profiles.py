@@ -1,7 +1,5 @@
 """The fault profiles for simulations of Raft cores."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field, replace
 
 from tests.simulated.simulator.network import RELIABLE, Conditions

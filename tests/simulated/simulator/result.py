@@ -1,7 +1,5 @@
 """The statistics of a successful simulation run."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 import msgspec

@@ -1,7 +1,5 @@
 """Runs one seed of any profile, on bare Raft cores or on complete members."""
 
-from __future__ import annotations
-
 from tests.simulated.simulator import profiles
 from tests.simulated.simulator.client import run as client
 from tests.simulated.simulator.cores import play_cores

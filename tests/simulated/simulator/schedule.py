@@ -4,8 +4,6 @@ Faults, requests and message faults are numbered, and each derives its randomnes
 and its number. Omitting one of them therefore does not change the others.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Hashable
 

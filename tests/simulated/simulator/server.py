@@ -1,7 +1,5 @@
 """Simulates one process: a Raft core with its disk, its clock and its Ready cycle."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from random import Random
 from typing import Literal, Protocol

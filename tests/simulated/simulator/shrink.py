@@ -4,8 +4,6 @@ It uses Zeller and Hildebrandt's delta debugging (2002): it drops ever smaller p
 schedule, and keeps each result that still violates the same property.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 
 from tests.simulated.simulator.failure import SimulationFailed

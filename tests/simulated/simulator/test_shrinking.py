@@ -1,7 +1,5 @@
 """Checks that a seed is reproducible and that a failing run can be minimized."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import re

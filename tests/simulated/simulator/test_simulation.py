@@ -1,7 +1,5 @@
 """Tests that run the simulation on many seeds and check that the intended faults occur."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable
 

@@ -4,8 +4,6 @@ Server 1 led term 1 and has begun a campaign in term 4. Server 2 leads term 3 wi
 server 3, and has a snapshot. Server 4 is a learner that is far behind.
 """
 
-from __future__ import annotations
-
 from msgspec.structs import replace
 
 from tests.simulated.verification.theorems.view import (

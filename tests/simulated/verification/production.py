@@ -1,7 +1,5 @@
 """Converts the state of `vard_http.raft` into the Views that the theorems check."""
 
-from __future__ import annotations
-
 from collections.abc import Hashable
 
 from tests.simulated.verification.theorems import view

@@ -1,7 +1,5 @@
 """Checks that the incremental checker finds what the theorem definitions find."""
 
-from __future__ import annotations
-
 from functools import cache
 
 import pytest

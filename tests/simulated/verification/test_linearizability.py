@@ -1,7 +1,5 @@
 """The linearizability checker on known histories and against brute force."""
 
-from __future__ import annotations
-
 from itertools import permutations
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests of Verdi Raft's theorems on the simulated Raft core, with and without bugs."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.simulated.simulator.profiles import PROFILES

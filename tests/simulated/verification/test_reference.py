@@ -3,8 +3,6 @@
 They also check that the replay detects a broken handler and a changed recording.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 

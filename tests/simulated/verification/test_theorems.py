@@ -1,7 +1,5 @@
 """Checks that Verdi's theorems hold in every recorded run, and that each can fail."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from pathlib import Path
 

@@ -3,8 +3,6 @@
 The incremental checker examines what changed after every handler, write and message.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from unittest.mock import patch

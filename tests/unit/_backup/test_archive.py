@@ -1,7 +1,5 @@
 """Checks that a backup file is read back as written, and that any damage is detected."""
 
-from __future__ import annotations
-
 from io import BytesIO
 from pathlib import Path
 

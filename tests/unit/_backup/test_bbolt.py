@@ -1,7 +1,5 @@
 """Tests that write and read bbolt files, the format of etcd's v3 database."""
 
-from __future__ import annotations
-
 import io
 import random
 

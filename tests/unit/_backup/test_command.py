@@ -1,7 +1,5 @@
 """The arguments and exit statuses of `backup`, `restore` and `import`."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from unittest.mock import ANY
 

@@ -1,7 +1,5 @@
 """Restores a snapshot whose keys refer to a missing lease, as version 0.5 could write."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from tests.harness.in_process.v3_rows import MemoryRows

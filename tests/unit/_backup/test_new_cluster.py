@@ -1,7 +1,5 @@
 """Checks that restored members have the same data, new IDs and new membership."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

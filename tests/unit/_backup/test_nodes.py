@@ -1,7 +1,5 @@
 """`read_nodes`, which extracts v2 keys from a backup."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.harness.in_process.v2_snapshots import dump

@@ -1,7 +1,5 @@
 """Tests that import data directories of a real etcd, and compare with its responses."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 from pathlib import Path

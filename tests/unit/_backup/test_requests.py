@@ -1,7 +1,5 @@
 """Checks that replaying etcd's log entries changes our stores as it changed etcd's."""
 
-from __future__ import annotations
-
 from base64 import b64encode
 
 import pytest

@@ -1,7 +1,5 @@
 """Checks that `restore` takes etcdutl's command line, and raises the revision."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """When a member writes scheduled backups, and which files it keeps."""
 
-from __future__ import annotations
-
 import errno
 import os
 import shutil

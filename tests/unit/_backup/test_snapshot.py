@@ -1,7 +1,5 @@
 """The parsing of the JSON in etcd's v2 snapshots."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

@@ -1,7 +1,5 @@
 """Checks that etcd's WAL is read to its last complete record, and is verified."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

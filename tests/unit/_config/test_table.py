@@ -1,7 +1,5 @@
 """Checks that the fields of Config match the settings in settings.toml."""
 
-from __future__ import annotations
-
 from typing import get_origin, get_type_hints
 
 from vard_http._config import Config

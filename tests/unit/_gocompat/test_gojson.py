@@ -1,7 +1,5 @@
 """Tests the parsing of /v2/members bodies, with error messages recorded from etcd 3.4.23."""
 
-from __future__ import annotations
-
 import pytest
 
 from vard_http._gocompat.gojson import GoJsonError, read_peer_urls

@@ -1,7 +1,5 @@
 """Tests that times and durations are formatted as Go formats them (v2 contract 2)."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 

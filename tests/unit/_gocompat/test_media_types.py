@@ -1,7 +1,5 @@
 """Tests that Content-Type headers are parsed as Go parses them (v2 contract 4.1)."""
 
-from __future__ import annotations
-
 import pytest
 
 from vard_http._gocompat.media_types import FORM_MEDIA_TYPE, check_media_type

@@ -1,7 +1,5 @@
 """Tests Go's rules for targets, paths, queries and forms (v2 contract 1.1, 4.1)."""
 
-from __future__ import annotations
-
 import itertools
 import re
 from urllib.parse import quote_from_bytes, unquote_to_bytes

@@ -1,7 +1,5 @@
 """Provides fake connections for the tests of connection and memory limits."""
 
-from __future__ import annotations
-
 
 class FakeConnection:
     """Records whether it was aborted."""

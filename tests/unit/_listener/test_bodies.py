@@ -1,7 +1,5 @@
 """Tests that request bodies are read correctly, however their bytes are split."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests that request heads are parsed by the rules of Go's HTTP server."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.harness.samples.malformed_http import UNUSUAL

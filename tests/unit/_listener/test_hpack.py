@@ -1,7 +1,5 @@
 """Tests the HPACK codec against the hpack package."""
 
-from __future__ import annotations
-
 import random
 
 import hpack

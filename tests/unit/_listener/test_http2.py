@@ -1,7 +1,5 @@
 """Tests the HTTP/2 server against the h2 package, and against clients that break the rules."""
 
-from __future__ import annotations
-
 import functools
 import random
 from collections.abc import Callable

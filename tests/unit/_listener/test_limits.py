@@ -1,7 +1,5 @@
 """Tests the limit on the number of connections."""
 
-from __future__ import annotations
-
 from tests.unit._listener.support import fake_connections
 from vard_http._listener import ConnectionLimiter
 

@@ -1,7 +1,5 @@
 """Tests which sockets are bound for a list of URLs."""
 
-from __future__ import annotations
-
 import contextlib
 import socket
 from collections.abc import Iterator

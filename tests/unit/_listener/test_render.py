@@ -1,7 +1,5 @@
 """Tests that responses are serialized as Go serializes them (v2 contract 1.3, 1.5)."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

@@ -5,8 +5,6 @@ the source and later to the target, also between any two requests of the copier.
 names a node, the target must end up as the model does.
 """
 
-from __future__ import annotations
-
 import datetime
 import itertools
 import math
@@ -217,7 +215,7 @@ class Run:
         self.changed = set()
         try:
             left = self.copier.copy_paths(sorted(paths)) if paths else set()
-        except (TransferError, OutcomeUnknown):
+        except TransferError, OutcomeUnknown:
             left = paths
         self.changed |= left
         if not left:

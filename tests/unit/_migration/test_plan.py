@@ -1,7 +1,5 @@
 """Which steps `make_plan` chooses in each mode, for `vardctl load` and import."""
 
-from __future__ import annotations
-
 import pytest
 
 from vard_http._migration.plan import Mode, Plan, make_plan

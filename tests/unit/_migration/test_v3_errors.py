@@ -1,7 +1,5 @@
 """Checks that errors are parsed from the JSON gateway of each etcd version."""
 
-from __future__ import annotations
-
 import io
 from typing import cast
 

@@ -1,7 +1,5 @@
 """Checks that peer frames may be split anywhere, and that invalid ones are rejected."""
 
-from __future__ import annotations
-
 import pytest
 
 from vard_http._peer.codec import MAX_FRAME_BYTES, FrameDecoder, FrameError, encode_frame

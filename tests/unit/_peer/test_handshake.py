@@ -1,7 +1,5 @@
 """The encoding and parsing of the peer handshake."""
 
-from __future__ import annotations
-
 import pytest
 
 from vard_http._peer.handshake import (

@@ -3,8 +3,6 @@
 The error texts were recorded from etcd 3.4.23.
 """
 
-from __future__ import annotations
-
 import pytest
 
 from vard_http._gocompat.gojson import GoJsonError

@@ -1,7 +1,5 @@
 """Tests that compare our protobuf codec with Google's, using the same message declarations."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,7 +1,5 @@
 """Checks that a replica works with any state machine, here a list of words."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 import time

@@ -1,7 +1,5 @@
 """Tests of durability, leadership transfer and snapshots, mostly with three replicas."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from pathlib import Path

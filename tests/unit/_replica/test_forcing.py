@@ -1,7 +1,5 @@
 """What --force-new-cluster writes to a data directory."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """The counts and latencies that members record for AppendEntries messages."""
 
-from __future__ import annotations
-
 import pytest
 
 from vard_http._replica.metrics import Traffic

@@ -1,7 +1,5 @@
 """How pending proposals and reads are batched and time out (v2 contract 11)."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from functools import partial

@@ -1,7 +1,5 @@
 """The notifications and watchdog pings that a process sends to systemd."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import socket

@@ -1,7 +1,5 @@
 """Checks that stalls of the event loop are measured and attributed to a line."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from types import FunctionType

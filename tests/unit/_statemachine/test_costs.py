@@ -106,5 +106,5 @@ def test_no_command_scans_unrelated_keys_watchers_leases_users_or_roles(commands
 
 
 def test_every_command_of_v2_and_of_auth_is_measured():
-    assert set(map(type, V2_COMMANDS)) == set(get_args(v2.Command))
+    assert set(map(type, V2_COMMANDS)) == set(get_args(v2.Command.__value__))
     assert set(map(type, V3_REQUESTS)) >= set(AUTH_WRITE_REQUESTS.values())

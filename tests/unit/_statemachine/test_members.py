@@ -1,7 +1,5 @@
 """How members are stored, and which v2 indexes that uses (v2 contract 3)."""
 
-from __future__ import annotations
-
 import pytest
 
 from vard_http._statemachine import ChangeContext, encode_change_context, members

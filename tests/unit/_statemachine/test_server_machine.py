@@ -1,7 +1,5 @@
 """Tests of ServerMachine's command routing, mixed versions and snapshots."""
 
-from __future__ import annotations
-
 from itertools import pairwise
 
 import pytest

@@ -1,7 +1,5 @@
 """How the history of v2 keys is recorded, replicated and purged."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 from unittest import mock

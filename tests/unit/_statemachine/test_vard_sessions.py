@@ -1,7 +1,5 @@
 """Tests of vard requests on the v2 store (VarD.v), and the cache of outputs (Raft.v)."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from hashlib import sha256
 

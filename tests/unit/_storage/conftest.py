@@ -1,7 +1,5 @@
 """Fixtures that provide an empty Storage and an empty Database."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

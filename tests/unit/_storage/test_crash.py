@@ -1,7 +1,5 @@
 """What survives a killed process, a failing disk and a full disk."""
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

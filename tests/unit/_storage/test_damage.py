@@ -3,8 +3,6 @@
 Each damaged directory must be rejected with a StorageError or read back correctly.
 """
 
-from __future__ import annotations
-
 import shutil
 import struct
 from pathlib import Path

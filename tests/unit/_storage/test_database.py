@@ -1,7 +1,5 @@
 """The SQLite connection's settings, checkpoints and shrinking."""
 
-from __future__ import annotations
-
 import itertools
 import math
 import shutil

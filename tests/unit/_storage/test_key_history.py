@@ -1,7 +1,5 @@
 """The key history's limits, its crash recovery, purges, and its SQL form."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Tests that append, truncate, compact and read back the Raft log and the hard state."""
 
-from __future__ import annotations
-
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 

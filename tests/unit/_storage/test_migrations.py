@@ -1,7 +1,5 @@
 """Checks that older schema versions are migrated and newer ones are rejected."""
 
-from __future__ import annotations
-
 import shutil
 import sqlite3
 from contextlib import closing

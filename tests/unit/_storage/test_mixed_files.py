@@ -289,7 +289,7 @@ def test_every_whole_mix_has_the_recorded_writes_or_is_rejected(moments, tmp_pat
             directory = build(tmp_path / "-".join((*names, latest)), sources)
             try:
                 keys = started_keys(directory)
-            except (StorageError, StartError):
+            except StorageError, StartError:
                 continue
             assert keys >= set(moments[latest].keys), directory.name
             assert keys in [set(moment.keys) for moment in moments.values()], directory.name

@@ -1,7 +1,5 @@
 """Which directories `open_storage` rejects, and that it leaves them intact."""
 
-from __future__ import annotations
-
 import shutil
 import sqlite3
 import subprocess

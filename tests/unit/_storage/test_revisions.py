@@ -1,7 +1,5 @@
 """Checks that v3 rows read the same whether they are written, pending or cached."""
 
-from __future__ import annotations
-
 import random
 import threading
 from concurrent.futures import ThreadPoolExecutor

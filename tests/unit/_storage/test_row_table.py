@@ -1,7 +1,5 @@
 """Checks that v3 rows stored in batches can be read, dropped and truncated singly."""
 
-from __future__ import annotations
-
 import contextlib
 import random
 from types import SimpleNamespace

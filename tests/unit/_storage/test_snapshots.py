@@ -1,7 +1,5 @@
 """Tests that create, read, receive, install and release Raft snapshots."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 from random import Random

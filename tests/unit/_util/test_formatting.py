@@ -1,7 +1,5 @@
 """The formatting of durations and sizes."""
 
-from __future__ import annotations
-
 import pytest
 
 from vard_http._util import formatting

@@ -1,7 +1,5 @@
 """Tests of LinkMatrix, which records the links that are cut."""
 
-from __future__ import annotations
-
 import pytest
 
 from vard_http.embed.link_matrix import LinkMatrix

@@ -1,7 +1,5 @@
 """The link proxy on the link n1 -> n2, with a fake member behind it."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import random

@@ -1,7 +1,5 @@
 """The options and the output of the port of vard's benchmark."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """Tests of reading the totals from Locust's CSV output."""
 
-from __future__ import annotations
-
 import pytest
 
 from loadtest.cases.mix import LocustMissing, aggregated

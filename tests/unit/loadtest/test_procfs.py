@@ -1,7 +1,5 @@
 """Tests of reading CPU time and memory usage from /proc."""
 
-from __future__ import annotations
-
 import os
 
 import pytest

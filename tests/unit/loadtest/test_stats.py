@@ -1,7 +1,5 @@
 """The formatting of numbers."""
 
-from __future__ import annotations
-
 import pytest
 
 from loadtest.stats import number

@@ -1,7 +1,5 @@
 """Tests that run the v2 watchers against a real server, and one that rejects them."""
 
-from __future__ import annotations
-
 import socket
 import threading
 import time

@@ -1,7 +1,5 @@
 """Tests of parsing wrk's output, and running it on a real server."""
 
-from __future__ import annotations
-
 import shutil
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests of quorums and single-server membership changes (thesis 4.1, 4.2.1)."""
 
-from __future__ import annotations
-
 import pytest
 
 from vard_http.raft import Change, ChangeRejected, Configuration

@@ -1,7 +1,5 @@
 """Checks that a leader sends to its last quorum first, and to the others in a flush."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests of campaigns, votes and terms (thesis 3.4, 3.6.1, 4.2.3, 9.6)."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec import structs
 

@@ -1,7 +1,5 @@
 """Checks that a leader ignores messages that no correct member could send."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.harness.in_process.raft import entries, leader, sent_to

@@ -1,7 +1,5 @@
 """Tests of merging, truncation and compaction of the in-memory log (thesis 3.5, 5.1)."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.harness.in_process.raft import THREE, change_entry, entries

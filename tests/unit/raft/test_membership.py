@@ -3,8 +3,6 @@
 See thesis chapter 4 and sections 3.10 and 6.2.
 """
 
-from __future__ import annotations
-
 import pytest
 
 from tests.harness.in_process.raft import (

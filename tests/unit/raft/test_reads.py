@@ -1,7 +1,5 @@
 """Tests of linearizable reads with ReadIndex (thesis 6.4)."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.harness.in_process.raft import THREE, drain_ready, leader, sent_to, server

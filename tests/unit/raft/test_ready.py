@@ -1,7 +1,5 @@
 """The contents of a Ready, and the recovery from storage."""
 
-from __future__ import annotations
-
 from tests.harness.in_process.raft import drain_ready, entries, leader, propose, server, time_out
 from vard_http.raft import Change, Configuration, HardState, SnapshotMeta
 from vard_http.raft.core import MAX_COMMIT_LAG_ENTRIES

@@ -1,7 +1,5 @@
 """Tests of AppendEntries on followers and leaders, and commitment (thesis 3.5, 3.6.2)."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec import structs
 

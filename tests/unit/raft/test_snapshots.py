@@ -1,7 +1,5 @@
 """Tests of sending, installing and taking snapshots (thesis chapter 5)."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.harness.in_process.raft import (

@@ -1,7 +1,6 @@
 """Lets an aiohttp handler use the fast paths, which deliver their responses to a callback."""
 
 import asyncio
-from typing import Generic, TypeVar
 
 from aiohttp import web
 
@@ -11,10 +10,8 @@ from vard_http._api.common.route_table import Shortcut
 from vard_http._api.http.streaming import is_streamed
 from vard_http._listener.charges import Charge
 
-T = TypeVar("T")
 
-
-class Outcome(Generic[T]):
+class Outcome[T]:
     """Receives one value through `set`. A value that comes at once needs no future."""
 
     value: T | None = None

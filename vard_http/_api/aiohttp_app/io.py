@@ -223,7 +223,7 @@ async def respond(request: web.Request, response: Response) -> web.StreamRespons
     return result
 
 
-async def _slices(request: web.Request, body: bytes | bytearray) -> AsyncGenerator[bytes, None]:
+async def _slices(request: web.Request, body: bytes | bytearray) -> AsyncGenerator[bytes]:
     """Yields a long body in slices, so that writing it does not block the event loop."""
     with RequestReservation(request) as reservation:
         for start in range(0, len(body), WRITE_SLICE_BYTES):
@@ -235,7 +235,7 @@ async def _slices(request: web.Request, body: bytes | bytearray) -> AsyncGenerat
 async def _stream(
     request: web.Request,
     response: web.StreamResponse,
-    chunks: AsyncGenerator[bytes, None],
+    chunks: AsyncGenerator[bytes],
     timeout: float | None,
 ) -> None:
     """Sends a whole response. The client may take `timeout` seconds to read each of `chunks`."""
@@ -255,7 +255,7 @@ async def _stream(
 
 
 async def _write_chunks(
-    writer: StreamWriter, chunks: AsyncGenerator[bytes, None], timeout: float | None
+    writer: StreamWriter, chunks: AsyncGenerator[bytes], timeout: float | None
 ) -> None:
     # aiohttp would make a chunk of each write, so the framing is done here until the last chunk.
     is_chunked = writer.chunked

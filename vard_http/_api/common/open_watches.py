@@ -2,23 +2,19 @@
 
 from collections.abc import Callable, Hashable
 from dataclasses import dataclass, field
-from typing import Generic, TypeVar
 
 from vard_http._util.logger import Logger
 
 log = Logger("auth")
 
-Client = TypeVar("Client", bound=Hashable)
-Rights = TypeVar("Rights")
-
 
 @dataclass(slots=True)
-class _Group(Generic[Rights]):
+class _Group[Rights]:
     rights: Rights
     checks: set[Callable[[Rights], None]] = field(default_factory=set)
 
 
-class OpenWatches(Generic[Client, Rights]):
+class OpenWatches[Client: Hashable, Rights]:
     """Groups watches by client, so that a change costs time only for the watches that it concerns.
 
     Each watch has a check, which receives its client's new rights, and ends what they do not allow.

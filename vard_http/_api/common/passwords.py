@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from functools import partial
 from hashlib import blake2b
 from ipaddress import IPv6Address
-from typing import Final, TypeVar
+from typing import Final
 
 import bcrypt
 
@@ -46,7 +46,6 @@ MAX_USER_NAME_BYTES: Final = 256
 VERIFIED_CACHE_ENTRIES: Final = 1 << 16
 REJECTED_CACHE_ENTRIES: Final = 1 << 12
 
-T = TypeVar("T")
 CheckCallback = Callable[[bool], None]
 
 log = Logger("auth")
@@ -224,7 +223,7 @@ def _network(address: str) -> str:
     return str(ip.ipv4_mapped or ip.packed[:8])
 
 
-def put_bounded(cache: dict[bytes, T], key: bytes, value: T, limit: int) -> None:
+def put_bounded[T](cache: dict[bytes, T], key: bytes, value: T, limit: int) -> None:
     """Stores `value`, evicting the oldest entry if the cache already has `limit` entries."""
     cache.pop(key, None)
     if len(cache) >= limit:

@@ -6,16 +6,13 @@ Snapshots, backups, hashes and history queries use it. A scan sees the state at 
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import closing, contextmanager, suppress
 from functools import partial
-from typing import Final, TypeVar
+from typing import Final
 
 from vard_http._replica import ServerReplica, await_callback
 from vard_http._statemachine.mvcc.errors import UNAVAILABLE, Status
 from vard_http._statemachine.mvcc.keys.readers import Offload, Pause
 from vard_http._statemachine.mvcc.store import MvccStore
 from vard_http._storage import StorageFull
-
-T = TypeVar("T")
-R = TypeVar("R")
 
 REPLACED: Final = Status(UNAVAILABLE, "the leader has replaced this member's data")
 
@@ -39,7 +36,7 @@ def pinned(store: MvccStore) -> Iterator[MvccStore]:
         yield store
 
 
-def unless_replaced(replica: ServerReplica, slices: Iterator[T]) -> Iterator[T]:
+def unless_replaced[T](replica: ServerReplica, slices: Iterator[T]) -> Iterator[T]:
     """Yields `slices`, which read the current v3 store and must not contain None.
 
     Raises StatusError once a snapshot from the leader has replaced that store, because further
@@ -55,20 +52,20 @@ def unless_replaced(replica: ServerReplica, slices: Iterator[T]) -> Iterator[T]:
     return iter(step, None)
 
 
-async def scan(replica: ServerReplica, slices: Iterator[T | Pause]) -> AsyncIterator[T]:
+async def scan[T](replica: ServerReplica, slices: Iterator[T | Pause]) -> AsyncIterator[T]:
     """Yields `unless_replaced(replica, slices)`, in turn with the other long reads."""
     items = unless_replaced(replica, slices)
     while (item := await replica.slices.next_part(items)) is not None:
         yield item
 
 
-def timed(
+def timed[T](
     slices: Iterator[T | Pause], clock: Callable[[], float]
 ) -> Iterator[tuple[T, float] | Pause]:
     """Pairs each item with the seconds of work that it took in any thread, without the waits."""
     seconds = 0.0
 
-    def measure(work: Callable[[], R]) -> R:
+    def measure[R](work: Callable[[], R]) -> R:
         nonlocal seconds
         began = clock()
         result = work()
@@ -95,7 +92,7 @@ async def flush_history(replica: ServerReplica) -> bool:
         return not replica.key_history.buffer.has_pending
 
 
-async def read_when_storage_idle(replica: ServerReplica, read: Callable[[], T]) -> T:
+async def read_when_storage_idle[T](replica: ServerReplica, read: Callable[[], T]) -> T:
     """Calls `read` when no other thread is using the storage, and returns its result.
 
     v2's key history needs this. The call comes before the next write, so writes cannot starve it.

@@ -4,8 +4,6 @@ All values are read from the member at scrape time. Some counters have the type 
 prometheus_client is imported at the first scrape, so that the server starts sooner.
 """
 
-from __future__ import annotations
-
 import gzip
 import re
 import resource

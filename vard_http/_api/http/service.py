@@ -1,10 +1,8 @@
 """`Service`, the state that a member's HTTP endpoints share."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Final
 
 from vard_http._api.common.accounting.recorder import Accounting
 from vard_http._api.common.request import Request, Response
@@ -27,8 +25,6 @@ if TYPE_CHECKING:
     from prometheus_client import Metric
 
 NO_LIMITS: Final = ClientLimits()
-
-T = TypeVar("T")
 
 
 class Service:
@@ -116,7 +112,7 @@ class Service:
         return route.timeout_response() if route and route.timeout_response else TIMED_OUT
 
 
-def on_v2(
+def on_v2[T](
     handler: Callable[[V2Service, Request], Awaitable[T]],
 ) -> Callable[[Service, Request], Awaitable[T]]:
     """Adapts a handler or guard of the v2 API to a route, which passes the whole `Service`."""

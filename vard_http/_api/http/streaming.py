@@ -28,7 +28,7 @@ def send_timeout_seconds(response: Response) -> float | None:
     return SEND_TIMEOUT_SECONDS if response.times_out or response.parts is not None else None
 
 
-async def chunks_of(service: Service, response: Response) -> AsyncGenerator[bytes, None]:
+async def chunks_of(service: Service, response: Response) -> AsyncGenerator[bytes]:
     """Yields the body of a streamed response. Closing the generator releases the body's source."""
     if response.parts is not None:
         next_part = partial(next, response.parts, None)

@@ -2,7 +2,7 @@
 
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from functools import partial
-from typing import Final, TypeVar
+from typing import Final
 
 from vard_http._api.common.request import (
     CONTENT_JSON,
@@ -18,7 +18,6 @@ from vard_http._api.v2.service import V2Service
 from vard_http._replica import ReplicaError
 from vard_http._statemachine.v2 import StoreError, auth_json, auth_model, errors, json_string
 
-T = TypeVar("T")
 _StatusAndBody = tuple[int, bytes]
 _ListHandler = Callable[[V2Service, Request], Awaitable[_StatusAndBody]]
 _ItemHandler = Callable[[V2Service, Request, bytes], Awaitable[_StatusAndBody]]
@@ -101,7 +100,7 @@ def _check_query(request: Request) -> None:
         raise auth_model.AuthError(500, _INTERNAL.encode())
 
 
-def _parse_body(read: Callable[[bytes], T], request: Request) -> T:
+def _parse_body[T](read: Callable[[bytes], T], request: Request) -> T:
     try:
         return read(request.body)
     except ValueError:

@@ -5,7 +5,7 @@ gateway/ has the other implementation, which stores the v2 keys in a v3 cluster.
 
 import asyncio
 from collections.abc import Awaitable, Callable, Container
-from typing import Final, Protocol, TypeVar
+from typing import Final, Protocol
 
 from msgspec.structs import replace
 
@@ -44,7 +44,6 @@ STANDBY: Final = b"etcdserver: a standby accepts no writes"
 
 Outcome = Event | StoreError | ReplicaError
 OutcomeCallback = Callable[[Outcome], None]
-T = TypeVar("T")
 
 
 class Backend(Protocol):
@@ -177,11 +176,11 @@ class MemberBackend:
     async def remove_member(self, member: int) -> None:
         await self._reconfigure(self._replica.reconfiguration.remove(member))
 
-    async def _reconfigure(self, change: Awaitable[T]) -> T:
+    async def _reconfigure[T](self, change: Awaitable[T]) -> T:
         """Awaits a membership change. An invalid one counts the store lookups that etcd makes."""
         try:
             return await change
-        except (MemberConflict, MemberRemoved, MemberUnknown):
+        except MemberConflict, MemberRemoved, MemberUnknown:
             count_lookups(self.store)
             raise
 

@@ -43,7 +43,7 @@ class Watch(msgspec.Struct, frozen=True):
     client: Hashable = None
     """Stands for the user who was authorized, if that was required."""
 
-    def of(self, client: Hashable) -> "Watch":
+    def of(self, client: Hashable) -> Watch:
         return msgspec.structs.replace(self, client=client)
 
 
@@ -94,7 +94,7 @@ class KeysRequest(msgspec.Struct, frozen=True):
     is_plain_put: bool
     """True for a form PUT without a query, whose key is too short to be too deep."""
 
-    def for_key(self, name: bytes) -> "KeysRequest":
+    def for_key(self, name: bytes) -> KeysRequest:
         """Returns the same request for another key, whose clean path below /v2/keys is short."""
         key = KEYS_PREFIX + name
         read = self.read and msgspec.structs.replace(self.read, path=key)

@@ -4,14 +4,12 @@ remote.py implements it for another cluster, and _server/local_upstream.py for a
 """
 
 from collections.abc import AsyncGenerator, Callable, Mapping, Sequence
-from typing import NamedTuple, Protocol, TypeVar
+from typing import NamedTuple, Protocol
 
 from vard_http._api.v2_gateway.mirror import KeyChange
 from vard_http._protobuf.messages import TxnRequest, TxnResponse
 from vard_http.client import ClientError
 from vard_http.client.requests import Call
-
-T = TypeVar("T")
 
 Changes = Mapping[int, Sequence[KeyChange]]
 """Maps revisions, in order, to all their changes."""
@@ -47,7 +45,7 @@ class Upstream(Protocol):
     def count_connections(self) -> int:
         """Returns how many connections have been opened. A new one may lead to another store."""
 
-    async def call(self, call: Call[T]) -> T:
+    async def call[T](self, call: Call[T]) -> T:
         """Executes a call of the JSON API and returns its result."""
 
     async def txn(self, request: TxnRequest) -> TxnResponse:
@@ -55,7 +53,7 @@ class Upstream(Protocol):
 
     def watch(
         self, prefix: bytes, after: int, on_data: Callable[[], None]
-    ) -> AsyncGenerator[WatchUpdate, None]:
+    ) -> AsyncGenerator[WatchUpdate]:
         """Yields the changes below `prefix` that follow the revision `after`.
 
         The first update, which may be empty, confirms the watch. `on_data` is called whenever

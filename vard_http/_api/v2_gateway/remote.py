@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Mapping, Sequence
 from dataclasses import replace
-from typing import Any, Final, Protocol, Self, TypeVar
+from typing import Any, Final, Protocol, Self
 
 import msgspec
 
@@ -17,8 +17,6 @@ from vard_http.client.requests import Call, Request, json_request
 from vard_http.client.v3 import AsyncClient
 from vard_http.client.v3 import messages as v3
 
-T = TypeVar("T")
-
 _LARGE_RESPONSE_BYTES: Final = 1 << 17
 """A larger watch response is decoded in a thread and applied in slices."""
 
@@ -28,7 +26,7 @@ _EMPTY_TXN: Final = json_request("POST", "/v3/kv/txn", {})
 class V3Client(Protocol):
     """Calls a v3 JSON API and manages auth tokens, as v3.AsyncClient does."""
 
-    async def call(self, call: Call[T]) -> T:
+    async def call[T](self, call: Call[T]) -> T:
         """Executes a call and returns its result, or raises its error."""
 
     def stream(self, request: Request) -> AsyncIterator[bytes]:
@@ -52,7 +50,7 @@ class RemoteUpstream:
     def of(cls, client: AsyncClient) -> Self:
         return cls(client, client.api.forget_token, lambda: client._connections.opened)
 
-    async def call(self, call: Call[T]) -> T:
+    async def call[T](self, call: Call[T]) -> T:
         try:
             return await self._client.call(call)
         except ClusterUnavailable:
@@ -68,7 +66,7 @@ class RemoteUpstream:
 
     async def watch(
         self, prefix: bytes, after: int, on_data: Callable[[], None]
-    ) -> AsyncGenerator[WatchUpdate, None]:
+    ) -> AsyncGenerator[WatchUpdate]:
         lines = v3.LineSplitter()
         async for piece in self._client.stream(watch_request(prefix, after)):
             on_data()

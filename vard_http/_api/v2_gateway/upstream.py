@@ -303,7 +303,7 @@ class UpstreamWatcher:
                 await asyncio.wait((self._watch,))
                 if not self._watch.cancelled():
                     self._watch.result()
-            except (ReloadRequired, WatchCompacted):
+            except ReloadRequired, WatchCompacted:
                 self._needs_reload = True
                 continue
             except (ClientError, KeyError, ValueError) as error:

@@ -4,8 +4,6 @@ The server mounts a `V3Api`. It accepts HTTP/2 connections for gRPC, serves the 
 /v3/ and /v3beta/, and handles lease queries from other members.
 """
 
-from __future__ import annotations
-
 import math
 import sys
 from collections.abc import Awaitable, Iterable, Sequence
@@ -340,7 +338,7 @@ class V3Api:
         """Serves the lease queries that another member has forwarded (see `lease_forwarding`)."""
         try:
             results = await self._forwarder.serve_peer(decode_queries(body))
-        except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
+        except msgspec.MsgspecError, UnicodeDecodeError, RecursionError:
             return plain_error(400, b"Bad Request")
         if results is None:
             return plain_error(409, b"not the leader")

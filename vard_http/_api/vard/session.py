@@ -50,7 +50,7 @@ class VardServer:
         self.timeout = timeout
         self.sessions: dict[bytes, VardSession] = {}
 
-    def make_session(self) -> "VardSession":
+    def make_session(self) -> VardSession:
         """Returns the asyncio protocol for a new connection."""
         return VardSession(self)
 

@@ -50,7 +50,7 @@ class Record(msgspec.Struct, array_like=True, frozen=True, gc=False):
         return Entry(self.index, self.term, self.kind, self.data)
 
 
-def write_segment(header: SegmentHeader, records: Iterable[Record]) -> Generator[bytes, None, None]:
+def write_segment(header: SegmentHeader, records: Iterable[Record]) -> Generator[bytes]:
     return write_frames(MAGIC, header, _chunks(records))
 
 

@@ -92,7 +92,7 @@ class ContinuousBackup:
         except Exception as error:
             self._status.record_failure("uploading the last changes", error)
 
-    def metrics(self) -> Iterator["Metric"]:
+    def metrics(self) -> Iterator[Metric]:
         lag_seconds = self._poll()
         result = self._audit.result
         progress = self._replicated.progress

@@ -190,7 +190,7 @@ class DatabaseReader:
     def _check_order(self, keys: list[bytes], tree: _Subtree) -> None:
         """Raises TransferError unless the keys ascend within the bounds of their parent page."""
         if keys and not (
-            all(map(bytes.__lt__, keys, keys[1:]))
+            all(map(bytes.__lt__, keys, keys[1:], strict=False))
             and tree.low <= keys[0]
             and (tree.high is None or keys[-1] < tree.high)
         ):

@@ -41,7 +41,7 @@ _BEGINNING: Final = Position(0, 0)
 
 
 @contextmanager
-def open_directory(files: EtcdFiles) -> Iterator["EtcdDirectory"]:
+def open_directory(files: EtcdFiles) -> Iterator[EtcdDirectory]:
     """Reads the log, and keeps etcd from starting during the block.
 
     Raises TransferError and OSError.

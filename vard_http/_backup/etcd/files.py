@@ -42,7 +42,7 @@ class EtcdFiles:
                 file = open_files.enter_context(path.open("rb"))
                 try:
                     system.lock_shared(file.fileno())
-                except (BlockingIOError, PermissionError):
+                except BlockingIOError, PermissionError:
                     raise EtcdRuns(f"{path} is in use: stop its etcd first") from None
             yield paths
 

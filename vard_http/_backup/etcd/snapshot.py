@@ -47,7 +47,7 @@ class _Node(msgspec.Struct, rename="pascal"):
     modified_index: int
     expire_time: str
     value: str
-    children: "dict[str, _Node] | None"
+    children: dict[str, _Node] | None
 
 
 class _EventNode(msgspec.Struct, rename="camel"):

@@ -122,7 +122,7 @@ def _parse_url(address: str) -> tuple[str, str]:
     return match["bucket"], match["key"] or ""
 
 
-def _open_bucket(bucket: str, prefix: str) -> "Bucket":
+def _open_bucket(bucket: str, prefix: str) -> Bucket:
     if importlib.util.find_spec("botocore") is None:
         raise TransferError("s3:// needs the extra s3: pip install 'vard-http[s3]'")
     from vard_http._backup.locations.s3 import Bucket

@@ -124,7 +124,7 @@ def _parse_recipient(text: str) -> object:
         raise TransferError(_ONLY_X25519)
     try:
         return pyrage.x25519.Recipient.from_str(text.strip(INVISIBLE).strip())
-    except (pyrage.RecipientError, UnicodeError):
+    except pyrage.RecipientError, UnicodeError:
         # The text may be the private key, so it is not repeated.
         raise TransferError(
             "a recipient must be a public key of age (age1...), as `age-keygen -y FILE` prints it"

@@ -12,7 +12,7 @@ class StoredFile(NamedTuple):
     """Changes with the content, where `modified_ns` may not. Only objects have one."""
     is_archived: bool = False
 
-    def has_content_of(self, other: "StoredFile") -> bool:
+    def has_content_of(self, other: StoredFile) -> bool:
         """Returns whether two listings of a file show the same content.
 
         A version counts instead of the time, because a new storage class can renew an object's

@@ -201,7 +201,7 @@ class Bucket:
             if received:
                 rest = {"Range": f"bytes={received}-", "IfMatch": response.get("ETag", "*")}
 
-    def create(self, name: str) -> "ObjectUpload":
+    def create(self, name: str) -> ObjectUpload:
         return ObjectUpload(self, name)
 
     def delete(self, names: Iterable[str]) -> None:

@@ -28,7 +28,7 @@ class _PartsReader(io.RawIOBase):
     def readable(self) -> bool:
         return True
 
-    def readinto(self, buffer: "WriteableBuffer") -> int:
+    def readinto(self, buffer: WriteableBuffer) -> int:
         target = memoryview(buffer)
         rest = self._rest or memoryview(next(self._parts, b""))
         size = min(len(target), len(rest))

@@ -67,7 +67,7 @@ def parse_time(text: str) -> int:
         moment = _datetime_of(match)
         first, second = (moment.replace(fold=fold).astimezone() for fold in (0, 1))
         time_ns = _nanoseconds(first.astimezone(UTC))
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         raise ValueError(
             f"{text!r} is not a time such as 2026-03-01T14:30:00Z, '2026-03-01 14:30 UTC' or 9:30,"
             " nor an age such as 1h30m"

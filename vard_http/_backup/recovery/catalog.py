@@ -74,7 +74,7 @@ class Catalog(NamedTuple):
     """Those of one incarnation are in the order of its log."""
     unreadable: Sequence[Unreadable]
 
-    def only(self, label: str) -> "Catalog":
+    def only(self, label: str) -> Catalog:
         """Returns the part for a cluster ID, an incarnation or a timeline. Raises TransferError."""
         label = label.strip().lower()
 

@@ -57,7 +57,7 @@ class BackupStatus:
             )
         self.reasons[activity] = reason
 
-    def metrics(self, age_ns: int | None, full_time_ns: int, full_bytes: int) -> Iterator["Metric"]:
+    def metrics(self, age_ns: int | None, full_time_ns: int, full_bytes: int) -> Iterator[Metric]:
         """Yields the metrics of the backups.
 
         `age_ns` is that of the newest state that can be restored, if there is one.

@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import Callable, Generator, Iterator
 from contextlib import closing
-from typing import Final, TypeVar
+from typing import Final
 
 from vard_http._api.common.scans import download_timeout_seconds, scan
 from vard_http._backup.errors import TransferError
@@ -11,17 +11,13 @@ from vard_http._backup.locations.streams import BLOCK_BYTES
 from vard_http._replica import ServerReplica
 from vard_http._util import threads
 
-T = TypeVar("T")
-
 CLEANUP_TIMEOUT_SECONDS: Final = 5.0
 """A member that stops waits this long for an unfinished backup to be deleted."""
 
 _QUEUED_BLOCKS: Final = 2
 
 
-async def store_in_thread(
-    parts: Generator[bytes, None, None], store: Callable[[Iterator[bytes]], T]
-) -> T:
+async def store_in_thread[T](parts: Generator[bytes], store: Callable[[Iterator[bytes]], T]) -> T:
     """Hands `parts`, which must not read the member's state, over to `store` in a thread.
 
     The thread outlives a cancellation, so only it may close `parts`. A closed generator looks like
@@ -36,7 +32,7 @@ async def store_in_thread(
     return await threads.in_thread(store_and_close)
 
 
-async def stream_to_thread(
+async def stream_to_thread[T](
     replica: ServerReplica, parts: Iterator[bytes], store: Callable[[Iterator[bytes]], T]
 ) -> T:
     """Reads `parts` of the member's state in slices, as fast as `store` takes them in a thread."""

@@ -1,11 +1,11 @@
-"""Issues certificates that follow RFC 5280 as strictly as Python 3.13, Go and Chromium demand."""
+"""Issues certificates that follow RFC 5280 as strictly as Python, Go and Chromium demand."""
 
 import contextlib
 from collections.abc import Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
-from typing import Final, Self, TypeAlias
+from typing import Final, Self
 
 from cryptography import x509
 from cryptography.exceptions import UnsupportedAlgorithm
@@ -17,7 +17,7 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 from vard_http._cli.deploy.plan import DeployError, parse_ip
 from vard_http._dial import pem
 
-Key: TypeAlias = ec.EllipticCurvePrivateKey
+Key = ec.EllipticCurvePrivateKey
 
 CA_DAYS: Final = 3650
 MAX_SERVER_DAYS: Final = 824
@@ -134,7 +134,7 @@ def load_key(path: Path) -> Key:
     """Reads an unencrypted EC key in PEM format. Raises OSError or DeployError."""
     try:
         key = serialization.load_pem_private_key(pem.normalize(read_pem(path)).encode(), None)
-    except (ValueError, TypeError, UnsupportedAlgorithm):
+    except ValueError, TypeError, UnsupportedAlgorithm:
         key = None
     if not isinstance(key, Key):
         raise DeployError(f"{path} has no unencrypted EC key in PEM format; restore it from a copy")

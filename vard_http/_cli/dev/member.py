@@ -34,8 +34,8 @@ class MemberProcess(NodeView):
     endpoint: Endpoint
     command: Sequence[str]
     log: Path
-    on_line: "Callable[[MemberProcess, str], None]"
-    on_change: "Callable[[MemberProcess], None]"
+    on_line: Callable[[MemberProcess, str], None]
+    on_change: Callable[[MemberProcess], None]
     pid: int = 0
     status: int = 0
     """The last process's exit status, or its negated signal number."""

@@ -183,7 +183,7 @@ class DevSession:
                 if member.process is Process.RUNNING:
                     try:
                         raft = RaftStatus.parse((await client.request("GET", "/debug/vars")).body)
-                    except (ClientError, ValueError):
+                    except ClientError, ValueError:
                         raft = None
                     # A response is stale if its process has since exited or is being stopped.
                     if (

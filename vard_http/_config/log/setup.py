@@ -93,7 +93,7 @@ def _level_of(config: Config) -> Level:
     return _LEVELS_BY_FLAG_VALUE.get(config.log_level, Level.CRITICAL)
 
 
-def _stdlib_sink(server: str, level_filter: "_LevelFilter") -> Sink:
+def _stdlib_sink(server: str, level_filter: _LevelFilter) -> Sink:
     """Returns a sink that adds the member's name, because a process may have several members."""
 
     def sink(component: str, level: str, event: str, fields: dict[str, Any]) -> None:
@@ -103,7 +103,7 @@ def _stdlib_sink(server: str, level_filter: "_LevelFilter") -> Sink:
     return sink
 
 
-def _output_sink(config: Config, level_filter: "_LevelFilter", files: contextlib.ExitStack) -> Sink:
+def _output_sink(config: Config, level_filter: _LevelFilter, files: contextlib.ExitStack) -> Sink:
     """Returns a sink that writes lines as the `vard-http` command does, until `files` is closed."""
     streams = []
     for output in config.log_outputs:
@@ -148,7 +148,7 @@ class _LevelFilter:
 
     level = Level.INFO
 
-    def __call__(self, _: "_Logger", method: str, event: Event) -> Event:
+    def __call__(self, _: _Logger, method: str, event: Event) -> Event:
         level = Level.NOTICE if event.pop("notice", False) else Level[method.upper()]
         if level < self.level:
             raise structlog.DropEvent

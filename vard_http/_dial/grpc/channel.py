@@ -5,7 +5,7 @@ import re
 import socket
 from collections.abc import Mapping
 from functools import partial
-from typing import Final, Generic, Self, TypeVar
+from typing import Final, Self
 
 from vard_http import __version__
 from vard_http._dial.dialing import KEEPALIVE, create_connection, host_of, port_of, split_url
@@ -18,8 +18,6 @@ from vard_http._dial.http.request import authority
 from vard_http._dial.tls import SYSTEM_TLS
 from vard_http._protobuf.protobuf import DecodeError, Message, decode, encode
 
-M = TypeVar("M", bound=Message)
-
 # conda-forge's Python lacks the name. 25 is Linux's number.
 _TCP_NOTSENT_LOWAT: Final = getattr(socket, "TCP_NOTSENT_LOWAT", 25)
 _SOCKET_OPTIONS: Final = (*KEEPALIVE, (socket.IPPROTO_TCP, _TCP_NOTSENT_LOWAT, 1 << 16))
@@ -29,7 +27,7 @@ _METADATA_NAME: Final = re.compile(r"(?!(?:te|host)$)[0-9a-z_.-]+")  # h2 reject
 _METADATA_VALUE: Final = re.compile("[ -~]*")  # printable ASCII
 
 
-class Call(Generic[M]):
+class Call[M: Message]:
     """A call in progress, which leaving its `async with` block cancels.
 
     One task may send while another receives. Iterating yields the responses.
@@ -202,7 +200,7 @@ class Channel:
         """Closes the connection, which fails the calls in progress."""
         self._connection.close("the channel is closed")
 
-    async def call(
+    async def call[M: Message](
         self,
         path: str,
         request: Message,
@@ -221,7 +219,7 @@ class Channel:
                 raise CallFailed(Code.INTERNAL, "expected exactly one response")
             return response
 
-    def stream(
+    def stream[M: Message](
         self,
         path: str,
         response_type: type[M],

@@ -4,14 +4,14 @@ import base64
 import re
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from typing import Final, TypeAlias
+from typing import Final
 from urllib.parse import SplitResult, unquote_to_bytes
 
 import h11
 
 _ZONE: Final = re.compile(r"%.*(?=\])")
 
-Headers: TypeAlias = Sequence[tuple[str, str]]
+type Headers = Sequence[tuple[str, str]]
 """Names and values. Each character stands for one byte, as in Latin-1."""
 
 

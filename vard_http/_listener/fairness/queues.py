@@ -9,8 +9,6 @@ Each client has limits of its own, so the event loop serves the clients in turn.
 connections take turns by deficit round robin.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import OrderedDict, deque
 from collections.abc import Callable, Iterator

@@ -32,7 +32,7 @@ def is_mistaken_for_self_signed(cert_file: str, key_file: str, authorities: byte
         own = x509.load_pem_x509_certificate(pem.certificates(read_file(cert_file)).encode())
         trusted = x509.load_pem_x509_certificates(pem.certificates(authorities).encode())
         return any(authority.subject == own.subject for authority in trusted)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return False  # The files are being replaced, or only OpenSSL can read them.
 
 

@@ -6,9 +6,8 @@ pkg/transport does.
 
 import asyncio
 import os
-import ssl
 from functools import lru_cache
-from typing import Any, Final
+from typing import Final
 
 from vard_http._config.model import TlsSettings
 from vard_http._dial import pem
@@ -210,13 +209,7 @@ def presented_serials(session: Session) -> list[int]:
     """Returns the serial numbers of all certificates that the peer sent."""
     from cryptography import x509
 
-    if hasattr(session, "get_unverified_chain"):
-        chain = session.get_unverified_chain()
-    else:
-        # Before Python 3.13, the chain is available only on the private inner object.
-        inner: Any = session._sslobj  # type: ignore[union-attr]
-        sent = inner.get_unverified_chain() or []
-        chain = [ssl.PEM_cert_to_DER_cert(cert.public_bytes()) for cert in sent]
+    chain = session.get_unverified_chain()
     return [x509.load_der_x509_certificate(der).serial_number for der in chain]
 
 

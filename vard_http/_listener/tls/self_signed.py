@@ -65,7 +65,7 @@ def _is_intact(cert_file: Path, key_file: Path) -> bool:
         certificate = x509.load_pem_x509_certificate(cert_file.read_bytes())
         key = load_pem_private_key(key_file.read_bytes(), password=None)
         return certificate.public_key() == key.public_key()
-    except (ValueError, UnsupportedAlgorithm, x509.InvalidVersion):
+    except ValueError, UnsupportedAlgorithm, x509.InvalidVersion:
         return False
     except TypeError:  # An operator has put an encrypted key there, which loading it will report.
         return True

@@ -20,7 +20,7 @@ class ClockOffset:
     low: float = -math.inf
     high: float = math.inf
 
-    def narrowed(self, sent: float, received: float, date: float) -> "ClockOffset":
+    def narrowed(self, sent: float, received: float, date: float) -> ClockOffset:
         """Returns the bounds after one more response. All arguments are Unix times."""
         low = date - received
         high = date + 1 - sent

@@ -69,7 +69,7 @@ def p99_between(before: Buckets, after: Buckets) -> float | None:
     """Returns the 99th percentile of the fsyncs between two readings, or None for too few."""
     bounds = sorted(after)
     totals = [after[bound] - before.get(bound, 0.0) for bound in bounds]
-    counts = list(map(sub, totals, [0.0, *totals]))
+    counts = list(map(sub, totals, [0.0, *totals], strict=False))
     if not all(0 <= count < math.inf for count in counts):
         return None  # the member has restarted, or reports nonsense
     return p99(bounds[:-1], counts, MIN_FSYNC_SAMPLES)

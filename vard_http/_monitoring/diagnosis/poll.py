@@ -119,7 +119,7 @@ class Prober:
                 response = await self.client.request("POST", call.request.target, endpoint=address)
             cluster_id = int(response.json()["header"]["cluster_id"])
             return _sorted_member_list(f"{cluster_id:x}", call.read(response))
-        except (ClientError, OSError, KeyError, TypeError, ValueError):
+        except ClientError, OSError, KeyError, TypeError, ValueError:
             return None
 
 

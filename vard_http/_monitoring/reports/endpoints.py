@@ -5,7 +5,7 @@ import contextlib
 from collections.abc import Awaitable, Callable
 from heapq import nlargest
 from http import HTTPStatus
-from typing import Any, Final, Literal, TypeVar
+from typing import Any, Final, Literal
 
 import msgspec
 
@@ -43,8 +43,6 @@ from vard_http._statemachine.v2 import StoreError
 from vard_http._util import clocks
 from vard_http._util.units import NANOSECONDS_PER_SECOND
 from vard_http.raft import NOBODY
-
-Q = TypeVar("Q", bound=reports.Query)
 
 MAX_BODY_BYTES: Final = 1 << 20
 
@@ -209,7 +207,9 @@ class ReportEndpoints:
                     await await_callback(self._replica.requests.read)
 
 
-def _handler(query_type: type[Q], compute: Callable[[Request, Q], Awaitable[Any]]) -> Handler:
+def _handler[Q: reports.Query](
+    query_type: type[Q], compute: Callable[[Request, Q], Awaitable[Any]]
+) -> Handler:
     """Returns a handler that parses a query, and responds with the result of `compute`."""
 
     async def handle(_: Service, request: Request) -> Response:

@@ -33,7 +33,7 @@ class MembershipReport:
         self._wrong_urls: Sequence[str] | None = None
         """The listed URLs, if the latest comparison has found that they are not the advertised."""
 
-    def metrics(self) -> Iterator["Metric"]:
+    def metrics(self) -> Iterator[Metric]:
         """Yields a sample for each voter, and one for this member's URLs."""
         responding = self._responding()
         voters = {(format_id(voter),): voter in responding for voter in self._replica.voters}

@@ -162,8 +162,8 @@ class UsageNode(msgspec.Struct):
     old_revisions: int = 0
     old_bytes: int = 0
     history_bytes: int = 0
-    children: "list[UsageNode]" = []
-    omitted: "UsageNode | None" = None
+    children: list[UsageNode] = []
+    omitted: UsageNode | None = None
 
 
 class LargeKey(msgspec.Struct):

@@ -23,7 +23,7 @@ _DIGEST_CHARACTERS: Final = 8
 """This many tell the few values of one cluster apart."""
 
 
-def settings_metrics(config: Config) -> Iterator["Metric"]:
+def settings_metrics(config: Config) -> Iterator[Metric]:
     samples = {(flag, _text(value)): 1 for flag, value in cluster_settings(config).items()}
     yield family("vard_cluster_setting", samples, "flag", "value")
     yield family("vard_force_new_cluster", config.force_new_cluster)

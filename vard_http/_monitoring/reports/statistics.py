@@ -5,8 +5,6 @@ here have the label `api`. Those named `recent` cover the last RECENT_SECONDS, s
 member shows its present state.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter, deque
 from collections.abc import Iterator, Mapping
@@ -134,10 +132,12 @@ class ApiStatistics:
             earlier = then.apis[api]
             requests = sum(counts.received.values()) - sum(earlier.received.values())
             rates[api,] = requests / max(now.at - then.at, 1.0)
-            durations = list(map(sub, counts.seconds.counts, earlier.seconds.counts))
+            durations = list(map(sub, counts.seconds.counts, earlier.seconds.counts, strict=False))
             latencies[api,] = p99(REQUEST_BUCKETS_SECONDS, durations) or nan
         fsync_bounds = self._service.replica.metrics.wal_fsync.bounds
-        fsync = p99(fsync_bounds, list(map(sub, now.fsyncs, then.fsyncs)), MIN_FSYNC_SAMPLES)
+        fsync = p99(
+            fsync_bounds, list(map(sub, now.fsyncs, then.fsyncs, strict=False)), MIN_FSYNC_SAMPLES
+        )
         yield family("vard_recent_requests_per_second", rates, "api")
         yield family("vard_recent_request_p99_seconds", latencies, "api")
         yield family("vard_recent_fsync_p99_seconds", fsync or nan)

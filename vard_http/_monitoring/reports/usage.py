@@ -78,7 +78,7 @@ class _Slice:
         self.weights = self.live_bytes
         """Holds what the quota counts for each key."""
         if any(old_revisions):
-            self.weights = list(map(add, self.live_bytes, self.old_bytes))
+            self.weights = list(map(add, self.live_bytes, self.old_bytes, strict=False))
 
     def sums(self, start: int, stop: int) -> _Sums:
         """Returns the sums over some of the keys."""
@@ -113,7 +113,7 @@ class _Subtree:
 
     def add(self, keys: _Slice, start: int, stop: int) -> None:
         """Adds some keys of a slice, all of which start with the prefix."""
-        self._sums = list(map(add, self._sums, keys.sums(start, stop)))
+        self._sums = list(map(add, self._sums, keys.sums(start, stop), strict=False))
         if not self._depth:
             return
         names, bounds = self._split(keys.keys, start, stop)
@@ -141,11 +141,11 @@ class _Subtree:
         if len(inner) > len(bounds) - 3:  # Some child has several keys.
             totals = [0, *accumulate(inner)]
             at_bounds = [totals[bound - bounds[1]] for bound in bounds[1:-1]]
-            inner = list(map(sub, at_bounds[1:], at_bounds))
+            inner = list(map(sub, at_bounds[1:], at_bounds, strict=False))
         floor = self._heaviest[0][0] if len(self._heaviest) == self._limit else -1
         return sorted(index + 1 for index in _heavier(inner, floor, self._limit))
 
-    def _child(self, name: bytes) -> "_Subtree":
+    def _child(self, name: bytes) -> _Subtree:
         if self._open is None or self._open._prefix != name:
             self._finish_child()
             is_key = name == self._prefix or not name.endswith(b"/")
@@ -167,7 +167,7 @@ class _Subtree:
         rest = self._sums
         for _, _, child in sorted(self._heaviest, key=lambda entry: (-entry[0], entry[1])):
             node.children.append(child.report())
-            rest = list(map(sub, rest, child._sums))
+            rest = list(map(sub, rest, child._sums, strict=False))
         if self._depth and any(rest):
             node.omitted = _node(self._prefix, rest)
         return node

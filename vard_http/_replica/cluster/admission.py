@@ -111,7 +111,7 @@ class Admission:
                 self._machine.check(proposal.data[REQUEST_NUMBER_BYTES:])
             else:
                 decode_change_context(decode_change(proposal.data).context)
-        except (UnknownCommand, ValueError, msgspec.MsgspecError, RecursionError):
+        except UnknownCommand, ValueError, msgspec.MsgspecError, RecursionError:
             return False
         return proposal.kind in (NORMAL, CONFIGURATION)
 

@@ -4,7 +4,6 @@ import asyncio
 import contextlib
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import TypeVar
 
 from vard_http._replica.callbacks import await_callback
 from vard_http._replica.context import ReplicaContext
@@ -14,8 +13,6 @@ from vard_http._replica.disk.snapshotter import Snapshotter
 from vard_http._replica.disk.writer import StorageWriter
 from vard_http._replica.key_memory import KeyMemory
 from vard_http._storage import Storage
-
-T = TypeVar("T")
 
 
 class Disk:
@@ -67,7 +64,7 @@ class Disk:
         self.snapshotter.submit(job, partial(self._call_in_loop, done))
         self._schedule()
 
-    async def run_job(self, job: Callable[[], T]) -> T:
+    async def run_job[T](self, job: Callable[[], T]) -> T:
         """Works like `submit_job`, and returns the result. Raises StorageError."""
         result: T = await await_callback(partial(self.submit_job, job))
         return result
@@ -81,6 +78,6 @@ class Disk:
         """Maps each member that is getting a snapshot to how far that has come."""
         return self.snapshotter.sender.progress(self._raft)
 
-    def _call_in_loop(self, done: Callable[[T], object], result: T) -> None:
+    def _call_in_loop[T](self, done: Callable[[T], object], result: T) -> None:
         with contextlib.suppress(RuntimeError):  # The event loop may have been closed.
             self._loop.call_soon_threadsafe(done, result)

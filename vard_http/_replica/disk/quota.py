@@ -33,7 +33,7 @@ def free_bytes(directory: str) -> int:
     """Returns how many bytes an unprivileged process can still write below `directory`."""
     try:
         stats = os.statvfs(directory)
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         # The member outlives the deletion of its directory, so that its data can be saved.
         return free_bytes(os.path.dirname(os.path.abspath(directory)))
     return stats.f_bavail * stats.f_frsize

@@ -48,7 +48,7 @@ async def _fill(replica: ServerReplica) -> None:
         log.warning("the v3 data are ahead of the log: filling it", missing_entries=missing)
         try:
             await _append_no_ops(replica, min(missing, BATCH_ENTRIES))
-        except (ReplicaError, UnsupportedByCluster):
+        except ReplicaError, UnsupportedByCluster:
             await asyncio.sleep(POLL_SECONDS)
 
 

@@ -34,11 +34,11 @@ class Status(NamedTuple):
     code: int
     text: str
 
-    def error(self) -> "StatusError":
+    def error(self) -> StatusError:
         """Returns a new exception with this status."""
         return StatusError(self.code, self.text)
 
-    def error_with_code(self, code: int) -> "StatusError":
+    def error_with_code(self, code: int) -> StatusError:
         """Returns a new exception with this text, for a status whose code depends on the claim."""
         return StatusError(code, self.text)
 

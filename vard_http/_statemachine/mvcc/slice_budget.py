@@ -4,7 +4,7 @@ Where a slice ends has no effect on the result, so these numbers are not part of
 """
 
 from collections.abc import Generator
-from typing import Final, TypeVar
+from typing import Final
 
 SLICE_KEYS: Final = 5000
 """Work is measured in keys: deleting or comparing one costs 1."""
@@ -15,9 +15,8 @@ ROW_READ_KEYS: Final = 16
 
 _CHUNKS_PER_KEY: Final = 8
 
-T = TypeVar("T")
 
-Sliced = Generator[None, None, T]
+type Sliced[T] = Generator[None, None, T]
 """Such a generator yields between its slices, and returns its result."""
 
 
@@ -46,7 +45,7 @@ class SliceBudget:
         return True
 
 
-def run_all(slices: Generator[object, None, T]) -> T:
+def run_all[T](slices: Generator[object, None, T]) -> T:
     """Runs the slices without a pause, and returns their result."""
     try:
         while True:

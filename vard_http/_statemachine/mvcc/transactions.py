@@ -54,7 +54,7 @@ class ChosenBranch(msgspec.Struct, gc=False):
 
     succeeded: bool
     operations: Sequence[pb.RequestOp]
-    nested: "dict[int, ChosenBranch]"
+    nested: dict[int, ChosenBranch]
 
 
 def decide_simple(revisions: Revisions, leases: Leases, request: pb.TxnRequest) -> bool | None:

@@ -173,7 +173,7 @@ class _Deletions:
         self._starts[first:stop] = [start]
         self._ends[first:stop] = [end]
 
-    def add_all(self, others: "_Deletions") -> None:
+    def add_all(self, others: _Deletions) -> None:
         """Adds all intervals of `others`, which must not be used afterwards."""
         if len(self._starts) < len(others._starts):
             # Merge the smaller into the larger, so that deep nesting does not copy at each level.

@@ -1,7 +1,7 @@
 """Reads v2's users and roles from the store, at the paths where etcd has them."""
 
 from collections.abc import Callable, Iterable
-from typing import Final, TypeVar
+from typing import Final
 
 from vard_http._statemachine.v2 import Directory, Node, Store
 from vard_http._statemachine.v2.auth_json import parse_role, parse_user
@@ -13,8 +13,7 @@ ROLES_PATH: Final = b"/2/roles"
 ENABLED_PATH: Final = b"/2/enabled"
 
 
-T = TypeVar("T", User, Role)
-_ParseCache = dict[bytes, tuple[Node, T | None]]
+type _ParseCache[T] = dict[bytes, tuple[Node, T | None]]
 
 
 class Accounts:
@@ -83,7 +82,7 @@ class Accounts:
         """Returns the sorted names of all roles that are not hidden, including root."""
         return sorted([ROOT, *self._names(ROLES_PATH)])
 
-    def _find(
+    def _find[T: (User, Role)](
         self, directory: bytes, name: bytes, cache: _ParseCache[T], parse: Callable[[bytes], T]
     ) -> T | None:
         node = None

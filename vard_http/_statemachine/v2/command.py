@@ -5,7 +5,7 @@ log format.
 """
 
 from collections.abc import Callable, Mapping
-from typing import Annotated, Final, TypeAlias, final
+from typing import Annotated, Final, final
 
 import msgspec
 
@@ -13,8 +13,8 @@ from vard_http._statemachine.v2.event import Event
 from vard_http._statemachine.v2.store import Store
 from vard_http._statemachine.v2.tree import NODE_BYTES
 
-Path: TypeAlias = Annotated[bytes, msgspec.Meta(min_length=1)]
-Index: TypeAlias = Annotated[int, msgspec.Meta(ge=0)]
+type Path = Annotated[bytes, msgspec.Meta(min_length=1)]
+type Index = Annotated[int, msgspec.Meta(ge=0)]
 
 
 class CommandError(ValueError):
@@ -101,9 +101,7 @@ class Sync(_Timestamped, frozen=True, tag="sync"):
     """Deletes every node that has expired at `now`."""
 
 
-Command: TypeAlias = (
-    Set | Create | Update | CompareAndSwap | Delete | CompareAndDelete | QuorumGet | Sync
-)
+type Command = Set | Create | Update | CompareAndSwap | Delete | CompareAndDelete | QuorumGet | Sync
 
 _OPERATIONS: Final[Mapping[type[Command], Callable[..., Event]]] = {
     Set: Store.set,

@@ -10,7 +10,7 @@ first, each directory before its children, and the children in insertion order.
 
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import count
-from typing import Any, Final, TypeAlias, TypeVar
+from typing import Any, Final
 from zlib import crc32
 
 import msgspec
@@ -64,9 +64,6 @@ _TreeEntry = tuple[int, bytes, bytes | None, int, int, int]
 """The fields are depth and name, followed by those of _NodeFields."""
 
 
-_Entry = TypeVar("_Entry")
-
-
 class _Body(msgspec.Struct, array_like=True, forbid_unknown_fields=True):
     """Gives the body of every chunk its number.
 
@@ -99,7 +96,7 @@ class _End(_Body, tag="end"):
 
 
 _encoder = msgspec.msgpack.Encoder()
-_Chunk: TypeAlias = _Head | _Events | _Clients | _Nodes | _End
+type _Chunk = _Head | _Events | _Clients | _Nodes | _End
 _decoder: msgspec.msgpack.Decoder[_Chunk] = msgspec.msgpack.Decoder(_Chunk)
 
 
@@ -263,9 +260,9 @@ def _decode_chunk(chunk: bytes, number: int) -> _Chunk:
     return body
 
 
-def _batches(entries: Iterable[tuple[int, _Entry]]) -> Iterator[list[_Entry]]:
+def _batches[Entry](entries: Iterable[tuple[int, Entry]]) -> Iterator[list[Entry]]:
     """Groups (size in bytes, entry) pairs into lists that fill about one chunk each."""
-    batch: list[_Entry] = []
+    batch: list[Entry] = []
     free_bytes = _CHUNK_BYTES
     for size, entry in entries:
         batch.append(entry)

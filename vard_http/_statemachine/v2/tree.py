@@ -35,7 +35,7 @@ class Directory(msgspec.Struct, gc=False):
     """
 
     node: Node
-    children: "dict[bytes, Node | Directory]"
+    children: dict[bytes, Node | Directory]
     epoch: int
 
 
@@ -70,7 +70,7 @@ def find(root: Directory, path: bytes) -> Node | Directory | None:
     try:
         for name in path[1:].split(b"/"):
             current = current.children[name]
-    except (KeyError, AttributeError):  # a file has no children
+    except KeyError, AttributeError:  # a file has no children
         return root if path == b"/" else None
     found: Node | Directory = current
     return found

@@ -29,7 +29,7 @@ class Watcher(msgspec.Struct, eq=False):
     since: int
     deliver: Deliver | None
     on_gap: GapCallback | None
-    hub: "WatcherHub | None" = None
+    hub: WatcherHub | None = None
     owner: object = None
     """The API may keep here what it knows about the client."""
     on_removed: Callable[[], object] | None = None

@@ -203,7 +203,7 @@ class _Conversion:
             self._moves[number] = self._allocate()
             _WORD.pack_into(self._edit(parent), offset, self._moves[number])
 
-    def _renumbered(self) -> tuple[bytearray, "array[int]"]:
+    def _renumbered(self) -> tuple[bytearray, array[int]]:
         """Returns the types and the parents of all pages, in terms of new page numbers."""
         types = bytearray([_FREE]) * (self.page_count + 1)
         parents = array("I", [0]) * (self.page_count + 1)
@@ -216,12 +216,12 @@ class _Conversion:
                 parents[new] = moves.get(parent, parent)
         return types, parents
 
-    def _pointer_maps(self, types: bytearray, parents: "array[int]") -> Iterator[tuple[int, bytes]]:
+    def _pointer_maps(self, types: bytearray, parents: array[int]) -> Iterator[tuple[int, bytes]]:
         """Yields all pointer map pages."""
         for start in range(_FIRST_MAP_PAGE, self.page_count + 1, self._pages_per_map):
             map_page = self._map_page_of(start)
             covered = slice(map_page + 1, start + self._pages_per_map)
-            entries = b"".join(map(_MAP_ENTRY.pack, types[covered], parents[covered]))
+            entries = b"".join(map(_MAP_ENTRY.pack, types[covered], parents[covered], strict=False))
             yield map_page, entries.ljust(self._page_size, b"\0")
 
     def _freelist(self, free: list[int]) -> Iterator[tuple[int, bytes]]:

@@ -78,7 +78,7 @@ class Pages:
         try:
             with closing(connect_without_writing(self._path, uses_wal=uses_wal)) as connection:
                 return connection.execute("PRAGMA quick_check(1)").fetchall() == [("ok",)]
-        except (sqlite3.Error, UnicodeError):
+        except sqlite3.Error, UnicodeError:
             return False
 
     def close(self) -> None:

@@ -80,7 +80,7 @@ def _copy_table(scan: TableScan, connection: sqlite3.Connection, table: str) -> 
         sql = f"INSERT INTO {table} ({', '.join(names[:count])}) VALUES ({', '.join('?' * count)})"
         try:
             connection.execute(sql, (record.rowid if key is None else key, *others))
-        except (sqlite3.IntegrityError, OverflowError):
+        except sqlite3.IntegrityError, OverflowError:
             yield last  # The tables are STRICT, so they reject a value of the wrong type.
         else:
             last = record.rowid

@@ -46,7 +46,7 @@ class SnapshotRemains(NamedTuple):
 
 
 @contextmanager
-def open_remains(data_dir: Path, scratch: Path, *, past_damage: bool) -> Iterator["Remains"]:
+def open_remains(data_dir: Path, scratch: Path, *, past_damage: bool) -> Iterator[Remains]:
     """Works on a copy in the directory `scratch`. Raises StorageError and OSError."""
     require_database(data_dir)
     with (
@@ -70,7 +70,7 @@ def open_remains(data_dir: Path, scratch: Path, *, past_damage: bool) -> Iterato
 def _intact_record(data_dir: Path, notes: list[str]) -> CommitRecord | None:
     try:
         return read_record(data_dir)
-    except (StorageError, OSError):
+    except StorageError, OSError:
         notes.append(f"{COMMIT_RECORD} is unreadable: a loss of the latest writes would not show")
         return None
 

@@ -29,7 +29,7 @@ class Backup(NamedTuple):
     cluster: str
 
     @contextmanager
-    def state_at(self, moment: Moment | None) -> "Iterator[OpenedBackup]":
+    def state_at(self, moment: Moment | None) -> Iterator[OpenedBackup]:
         """Yields the state at `moment`, or else the newest one. Raises CommandError."""
         from vard_http._backup.recovery.opened import open_backup  # imports most of the server
         from vard_http._backup.recovery.target import Target

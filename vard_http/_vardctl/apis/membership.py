@@ -8,7 +8,7 @@ from collections.abc import Callable, Container, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from http import HTTPStatus
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from vard_http._vardctl.output.console import CommandError, ExitCode, explain, is_v2_disabled
 from vard_http._vardctl.session import V2, V3, Session, locate
@@ -17,8 +17,6 @@ from vard_http.client._error_texts import ErrorText
 from vard_http.client.requests import Call, get_request
 from vard_http.client.v3 import maintenance
 from vard_http.client.v3.messages import rpc_call
-
-T = TypeVar("T")
 
 _DETAILED_STATUSES: Final = (HTTPStatus.BAD_REQUEST, HTTPStatus.NOT_FOUND, HTTPStatus.CONFLICT)
 """v2 responses with these statuses explain what is wrong with an ID or a URL."""
@@ -105,11 +103,11 @@ class Membership:
             error_prefix=f"Received an error trying to remove member {id}: ",
         )
 
-    def _with_total_timeout(self, change: Call[T]) -> Call[T]:
+    def _with_total_timeout[T](self, change: Call[T]) -> Call[T]:
         """Gives one member all the time, as it waits for silent ones before it rejects a change."""
         return replace(change, timeout=self._session.options.total_timeout)
 
-    def _call(
+    def _call[T](
         self,
         v2_call: Callable[[], Call[T]] | None,
         v3_call: Callable[[], Call[T]],

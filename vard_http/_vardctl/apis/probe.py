@@ -4,7 +4,6 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import TypeVar
 
 from vard_http._api.common.accounting.model import HIDDEN
 from vard_http._monitoring.diagnosis.poll import Observer, Prober
@@ -12,8 +11,6 @@ from vard_http._monitoring.diagnosis.snapshot import ClusterSnapshot
 from vard_http._vardctl.output.console import ExitCode, command_error
 from vard_http._vardctl.session import Session
 from vard_http.client import AsyncClient, ClientError, Response
-
-T = TypeVar("T")
 
 
 @dataclass(frozen=True)
@@ -37,7 +34,7 @@ class _Requester:
         return response
 
 
-def run_with_prober(session: Session, function: Callable[[Prober], Awaitable[T]]) -> T:
+def run_with_prober[T](session: Session, function: Callable[[Prober], Awaitable[T]]) -> T:
     """Runs `function` in a new event loop, with a Prober that uses the session's options."""
 
     async def run() -> T:

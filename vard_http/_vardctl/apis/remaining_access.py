@@ -43,7 +43,7 @@ def holders_of(accounts: Accounts, role: str) -> Sequence[str]:
     """Returns the users of a role. An error is left to the command's own request."""
     try:
         return accounts.holders(role)
-    except (CommandError, ClientError):
+    except CommandError, ClientError:
         return ()
 
 

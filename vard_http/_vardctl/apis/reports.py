@@ -1,7 +1,7 @@
 """Requests the reports of `monitoring.reports`, and formats what they have in common."""
 
 from http import HTTPStatus
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import msgspec
 
@@ -15,8 +15,6 @@ from vard_http._vardctl.session import Session
 from vard_http.client import ApiError, ClientError, Response
 from vard_http.client.model import raise_for_status
 from vard_http.client.requests import JSON, Call, Request, raw
-
-R = TypeVar("R")
 
 REPORT_TIMEOUT_SECONDS: Final = 30.0
 """A member may first wait for another one, or scan millions of keys."""
@@ -32,7 +30,7 @@ class ReportUnavailable(ClientError):
     """The server has no reports, or rejects the credentials."""
 
 
-def fetch_report(session: Session, name: str, query: Query, report_type: type[R]) -> R:
+def fetch_report[R](session: Session, name: str, query: Query, report_type: type[R]) -> R:
     """Returns the report /vard/`name`. Raises ClientError."""
 
     def read(response: Response) -> R:

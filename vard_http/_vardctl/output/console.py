@@ -237,7 +237,7 @@ def interruptible() -> Iterator[None]:
 
 
 @cache
-def console(*, stderr: bool = False) -> "Console":
+def console(*, stderr: bool = False) -> Console:
     """Returns the rich console for standard output or standard error."""
     from vard_http._vardctl.output.rich_console import (
         EscapingConsole,  # rich is slow to import
@@ -246,7 +246,7 @@ def console(*, stderr: bool = False) -> "Console":
     return EscapingConsole(stderr=stderr, highlight=False, soft_wrap=True, markup=False)
 
 
-def spinner(text: str) -> "Status":
+def spinner(text: str) -> Status:
     """Shows `text` and a spinner during a `with` block, if standard error is a terminal.
 
     The spinner overwrites prompts, so read `Session.credentials` before the block.

@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from vard_http._protobuf.kubernetes import StoredObject
 
 
-def object_in(value: bytes) -> "StoredObject | None":
+def object_in(value: bytes) -> StoredObject | None:
     """Returns the Kubernetes object that `value` holds, or None."""
     # Kubernetes starts protobuf and encrypted values with "k8s", and its JSON has an apiVersion.
     if not (value.startswith(b"k8s") or (value.startswith(b"{") and b'"apiVersion"' in value)):

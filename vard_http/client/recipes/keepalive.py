@@ -1,7 +1,5 @@
 """`client.keep`, which refreshes a key's TTL in the background."""
 
-from __future__ import annotations
-
 import contextlib
 from functools import partial
 

@@ -1,7 +1,5 @@
 """Implements locks and elections for both APIs, on the queue of queueing.py."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from dataclasses import replace

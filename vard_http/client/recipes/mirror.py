@@ -1,7 +1,5 @@
 """`client.mirror`, a local copy of a directory that a watch updates."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import ItemsView, Iterator, Mapping, ValuesView
 from functools import partial

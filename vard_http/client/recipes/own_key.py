@@ -5,7 +5,7 @@ import contextlib
 import math
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import Final, TypeVar
+from typing import Final
 
 from vard_http._util import system
 from vard_http.client import errors
@@ -13,8 +13,6 @@ from vard_http.client._error_texts import ErrorText
 from vard_http.client.key_api import KeyApi, Lease
 from vard_http.client.transport.exchange import Operation, Pause, Runner, awaiting
 from vard_http.client.transport.scheduling import REFRESHES_PER_TTL, Timing
-
-T = TypeVar("T")
 
 RETRY_SECONDS: Final = 0.2
 
@@ -77,12 +75,12 @@ class OwnKey:
     def timing(self) -> Timing:
         return self._key_api.scheduler.timing(self.lease.ttl, self._timeout)
 
-    def ask(self, start: Callable[[], Operation[T]]) -> Operation[T]:
+    def ask[T](self, start: Callable[[], Operation[T]]) -> Operation[T]:
         """Runs the operation that `start` makes, at further members too if the first is slow."""
         scheduler = self._key_api.scheduler
         return awaiting(lambda run: scheduler.request(run, start, self.timing, self._priority))
 
-    def write(self, start: Callable[[], Operation[T]]) -> Operation[T]:
+    def write[T](self, start: Callable[[], Operation[T]]) -> Operation[T]:
         """Works like `ask` for an operation that may create the key."""
         return self.ask(partial(self._write, start))
 
@@ -110,7 +108,7 @@ class OwnKey:
         with contextlib.suppress(errors.ClientError):
             try:
                 yield from self._delete()
-            except (GeneratorExit, errors.ClientError):
+            except GeneratorExit, errors.ClientError:
                 raise
             except BaseException:  # Ctrl-C or a cancellation
                 with contextlib.suppress(errors.ClientError):
@@ -132,14 +130,14 @@ class OwnKey:
                     return
             yield Pause(RETRY_SECONDS)
 
-    def _write(self, start: Callable[[], Operation[T]]) -> Operation[T]:
+    def _write[T](self, start: Callable[[], Operation[T]]) -> Operation[T]:
         if not self._was_written:
             self._was_written = True
             self.refreshed_at = self._clock()  # A later write may find an older key or lease.
         self._writes_in_flight += 1
         try:
             return (yield from start())
-        except (errors.ClusterUnavailable, asyncio.CancelledError):
+        except errors.ClusterUnavailable, asyncio.CancelledError:
             self._expect_late_write()
             raise
         finally:
@@ -163,7 +161,7 @@ class OwnKey:
             raise errors.ClusterUnavailable({endpoint: "timed out"}) from None
 
     def _refresh_all(
-        self, keys: Sequence["OwnKey"]
+        self, keys: Sequence[OwnKey]
     ) -> Operation[Sequence[tuple[float, int | errors.ClientError]]]:
         """Refreshes a batch, and returns each key's result with the time of sending."""
         sent_at = self._clock()

@@ -14,7 +14,6 @@ import socket
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
-from typing import TypeVar
 
 from vard_http.client import errors
 from vard_http.client.key_api import KeyApi, Lease
@@ -28,8 +27,6 @@ from vard_http.client.recipes.own_key import (
 from vard_http.client.transport.exchange import Operation, Pause, awaiting
 from vard_http.client.transport.scheduling import REFRESHES_PER_TTL, with_timeout
 from vard_http.client.watching import LEADER_CHECK_INTERVAL_SECONDS
-
-T = TypeVar("T")
 
 LOCKS = "/_locks"
 ELECTIONS = "/_elections"
@@ -80,7 +77,7 @@ class Queue:
         return sorted(entries, key=lambda entry: entry.created_index), index
 
 
-def retry_while_unavailable(
+def retry_while_unavailable[T](
     attempt: Callable[[], Operation[T]],
     deadline: float | None = None,
     clock: Callable[[], float] = now,

@@ -36,7 +36,7 @@ class ExitCleanup:
     lock is not released while a task that holds it still runs its own cleanup.
     """
 
-    _pending: ClassVar[set["ExitCleanup"]] = set()
+    _pending: ClassVar[set[ExitCleanup]] = set()
     """The loop refers to its generators only weakly."""
 
     def __init__(self, cleanup: Callable[[], Awaitable[None]]) -> None:
@@ -54,9 +54,7 @@ class ExitCleanup:
         with suppress(StopIteration, StopAsyncIteration):
             self._generator.asend(None).send(None)
 
-    async def _wait_for_exit(
-        self, cleanup: Callable[[], Awaitable[None]]
-    ) -> AsyncGenerator[None, None]:
+    async def _wait_for_exit(self, cleanup: Callable[[], Awaitable[None]]) -> AsyncGenerator[None]:
         try:
             yield
         except GeneratorExit:

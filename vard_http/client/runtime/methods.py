@@ -4,25 +4,20 @@ Each decorator wraps one kind of implementation: a coroutine, a function that re
 `Operation`, or a pair of classes. Type checkers and `help()` see the right signature in both cases.
 """
 
-from __future__ import annotations
-
 import functools
 import inspect
 import re
+from annotationlib import Format
 from collections.abc import Callable, Coroutine
 from types import MethodType
-from typing import Any, Concatenate, Generic, ParamSpec, TypeVar, overload
+from typing import Any, Concatenate, overload
 
 from vard_http.client.requests import Call
 from vard_http.client.runtime.sync import Asynchronous, Blocking
 from vard_http.client.transport.exchange import Operation
 
-P = ParamSpec("P")
-T = TypeVar("T")
-A = TypeVar("A")
 
-
-class DualMethod(Generic[P, T, A]):
+class DualMethod[**P, T, A]:
     """Returns T when it is called on a blocking object, and A on an async one."""
 
     def __init__(self, method: Callable[..., Any], wrapped: Any, result: str = "") -> None:
@@ -40,7 +35,7 @@ class DualMethod(Generic[P, T, A]):
         method, wrapped, result = self._unnamed, self._wrapped, self._result
         functools.update_wrapper(method, wrapped, updated=())
         method.__doc__ = inspect.getdoc(wrapped)
-        signature = inspect.signature(wrapped)
+        signature = inspect.signature(wrapped, annotation_format=Format.STRING)
         parameters = [inspect.Parameter("self", inspect.Parameter.POSITIONAL_ONLY)]
         for name, parameter in signature.parameters.items():
             if name not in ("self", "client"):
@@ -66,10 +61,10 @@ class DualMethod(Generic[P, T, A]):
         return self._method if instance is None else MethodType(self._method, instance)
 
 
-AwaitableMethod = DualMethod[P, T, Coroutine[Any, Any, T]]
+type AwaitableMethod[**P, T] = DualMethod[P, T, Coroutine[Any, Any, T]]
 
 
-def coroutine_method(
+def coroutine_method[**P, T](
     function: Callable[Concatenate[Any, P], Coroutine[Any, Any, T]],
 ) -> AwaitableMethod[P, T]:
     """Returns a method that runs the coroutine function `function`."""
@@ -80,7 +75,7 @@ def coroutine_method(
     return DualMethod(method, function)
 
 
-def call_method(function: Callable[P, Call[T]]) -> AwaitableMethod[P, T]:
+def call_method[**P, T](function: Callable[P, Call[T]]) -> AwaitableMethod[P, T]:
     """Returns a client method that builds a `Call` with `function` and sends it."""
 
     def method(self: Any, /, *args: P.args, **kwargs: P.kwargs) -> Any:
@@ -89,7 +84,7 @@ def call_method(function: Callable[P, Call[T]]) -> AwaitableMethod[P, T]:
     return DualMethod(method, function)
 
 
-def operation_method(
+def operation_method[**P, T](
     function: Callable[Concatenate[Any, P], Operation[T]],
 ) -> AwaitableMethod[P, T]:
     """Returns a method that executes the `Operation` which `function` returns."""
@@ -100,7 +95,7 @@ def operation_method(
     return DualMethod(method, function)
 
 
-def acquiring_method(
+def acquiring_method[**P, T](
     function: Callable[Concatenate[Any, P], Operation[T]],
 ) -> AwaitableMethod[P, T]:
     """Returns an `operation_method` whose resource is released if the caller is interrupted."""
@@ -111,7 +106,7 @@ def acquiring_method(
     return DualMethod(method, function)
 
 
-def factory_method(
+def factory_method[**P, T, A](
     blocking: Callable[Concatenate[Any, P], T], asynchronous: type[A]
 ) -> DualMethod[P, T, A]:
     """Returns a client method that instantiates whichever of two classes matches the client."""

@@ -3,12 +3,10 @@
 They wrap any `EventSource`: a watcher of keys, an observer of an election, or a streamed body.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Callable, Iterator
 from functools import partial
-from typing import Any, Concatenate, Generic, ParamSpec, Protocol, TypeVar, cast
+from typing import Any, Concatenate, Protocol, cast
 
 from vard_http.client.runtime.methods import DualMethod, coroutine_method
 from vard_http.client.runtime.sync import Asynchronous, Blocking, ClientResource, wait_for
@@ -16,22 +14,18 @@ from vard_http.client.transport.connections import Connections, Executor, run_op
 from vard_http.client.transport.exchange import Operation
 from vard_http.client.watching import BaseWatcher
 
-P = ParamSpec("P")
-Item = TypeVar("Item")
-Item_co = TypeVar("Item_co", covariant=True)
 
-
-class EventSource(Protocol[Item_co]):
+class EventSource[Item](Protocol):
     """Produces items one at a time, each by an `Operation`."""
 
     def start(self) -> Operation[None]:
         """Prepares the source. It is called once, before `next`."""
 
-    def next(self) -> Operation[Item_co]:
+    def next(self) -> Operation[Item]:
         """Returns the next item, however long that takes."""
 
 
-class _Reader(Generic[Item]):
+class _Reader[Item]:
     """Runs a source in a task, and keeps each item until it is taken.
 
     The task does not refer to the stream, so that a stream which is dropped can end it.
@@ -128,7 +122,7 @@ class _Reader(Generic[Item]):
             self._fetching = None
 
 
-def _completed(item: Item) -> asyncio.Future[Item]:
+def _completed[Item](item: Item) -> asyncio.Future[Item]:
     future = asyncio.get_running_loop().create_future()
     future.set_result(item)
     return future
@@ -140,7 +134,7 @@ def _close_unless_succeeded(executor: Executor, task: asyncio.Task[Any]) -> None
         executor.close()
 
 
-class Stream(ClientResource, Generic[Item]):
+class Stream[Item](ClientResource):
     """Yields items until it is closed. Only one task or thread at a time may iterate.
 
     A task of its own fetches each item. So a caller that stops waiting, as after a timeout, loses
@@ -183,7 +177,7 @@ class Stream(ClientResource, Generic[Item]):
         self._reader.close()
 
 
-class Watch(Blocking, Stream[Item], Iterator[Item]):
+class Watch[Item](Blocking, Stream[Item], Iterator[Item]):
     """An iterator that blocks until the next item. Any thread may `close` it."""
 
     def __init__(self, source: EventSource[Item], connections: Connections) -> None:
@@ -200,14 +194,14 @@ class Watch(Blocking, Stream[Item], Iterator[Item]):
             raise StopIteration from None
 
 
-class AsyncWatch(Asynchronous, Stream[Item], AsyncIterator[Item]):
+class AsyncWatch[Item](Asynchronous, Stream[Item], AsyncIterator[Item]):
     """An async iterator. It starts at `async with`, or else when first awaited."""
 
     async def __anext__(self) -> Item:
         return await self._next()
 
 
-def stream_method(
+def stream_method[**P, Item](
     function: Callable[Concatenate[Any, P], EventSource[Item]],
 ) -> DualMethod[P, Watch[Item], AsyncWatch[Item]]:
     """Returns a method that wraps the source from `function` in a `Watch` or an `AsyncWatch`."""

@@ -5,8 +5,6 @@ mixin `Asynchronous` hands those coroutines to the caller. The mixin `Blocking` 
 event loop in a background thread, which the whole process shares, and waits for the result.
 """
 
-from __future__ import annotations
-
 import asyncio
 import atexit
 import contextlib
@@ -14,14 +12,12 @@ import os
 import queue
 from collections.abc import Awaitable, Callable, Coroutine
 from concurrent.futures import CancelledError
-from typing import Any, Self, TypeVar
+from typing import Any, Self
 
 from vard_http._util import threads
 from vard_http.client.key_api import KeyApi
 from vard_http.client.transport.connections import Connections, Executor
 from vard_http.client.transport.exchange import Operation
-
-T = TypeVar("T")
 
 SIGNAL_CHECK_INTERVAL_SECONDS = 0.2
 """A blocking wait wakes up this often. Otherwise it would miss a signal that arrived just before
@@ -61,7 +57,7 @@ def _clean_up_at_exit() -> None:
         wait_for(loop.shutdown_asyncgens())
 
 
-def wait_for(
+def wait_for[T](
     coroutine: Coroutine[Any, Any, T], undo: Callable[[T], Awaitable[None]] | None = None
 ) -> T:
     """Runs a coroutine on the background loop and returns its result.
@@ -114,7 +110,7 @@ class ClientResource:
         self._connections: Connections = client._connections
         self._key_api: KeyApi = client._key_api
 
-    async def _execute(self, operation: Operation[T]) -> T:
+    async def _execute[T](self, operation: Operation[T]) -> T:
         return await Executor(self._connections).run(operation)
 
     async def _begin(self) -> None:
@@ -133,7 +129,7 @@ class Asynchronous(ClientResource):
 
     _new_event = asyncio.Event
 
-    def _run(self, coroutine: Coroutine[Any, Any, T]) -> Coroutine[Any, Any, T]:
+    def _run[T](self, coroutine: Coroutine[Any, Any, T]) -> Coroutine[Any, Any, T]:
         return coroutine
 
     _run_or_end = _run  # A coroutine is interrupted only where it waits.
@@ -151,10 +147,10 @@ class Blocking(ClientResource):
 
     _new_event = threads.Event
 
-    def _run(self, coroutine: Coroutine[Any, Any, T]) -> T:
+    def _run[T](self, coroutine: Coroutine[Any, Any, T]) -> T:
         return wait_for(coroutine)
 
-    def _run_or_end(self, coroutine: Coroutine[Any, Any, T]) -> T:
+    def _run_or_end[T](self, coroutine: Coroutine[Any, Any, T]) -> T:
         """Runs a coroutine that acquires the resource, and releases it if Ctrl-C comes too late."""
         return wait_for(coroutine, undo=lambda _: self._end())
 

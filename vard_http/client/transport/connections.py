@@ -1,7 +1,5 @@
 """Performs the steps of the client's operations (see exchange.py) over HTTP or gRPC."""
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import ssl
@@ -9,7 +7,7 @@ from collections.abc import Callable
 from contextlib import closing
 from dataclasses import dataclass, replace
 from http import HTTPStatus
-from typing import TYPE_CHECKING, Final, TypeVar, cast
+from typing import TYPE_CHECKING, Final, cast
 from urllib.parse import urlsplit
 
 from vard_http._dial import http
@@ -36,7 +34,6 @@ from vard_http.client.transport.exchange import (
 if TYPE_CHECKING:
     from vard_http.client.transport.transcoding import TranscodedResponse, Transcoder
 
-T = TypeVar("T")
 
 COMMON_NAME_REJECTION: Final = b"CommonName of client sending a request against gateway"
 """While auth is enabled, the JSON gateway responds so to a certificate with a common name."""
@@ -242,7 +239,7 @@ class Executor:
             await asyncio.sleep(step.seconds)
         return None
 
-    async def run(
+    async def run[T](
         self, operation: Operation[T], adjust: Callable[[Attempt], Attempt] | None = None
     ) -> T:
         """Runs another operation, with an executor of its own, and returns its result."""
@@ -289,7 +286,9 @@ class Executor:
         return outcome
 
 
-async def run_operation(operation: Operation[T], executor: Executor, step: Step | None = None) -> T:
+async def run_operation[T](
+    operation: Operation[T], executor: Executor, step: Step | None = None
+) -> T:
     """Drives an operation to its end and returns its result. `step` resumes one that has started.
 
     An exception that interrupts a step is raised inside the operation. If the operation then has
@@ -312,7 +311,7 @@ async def run_operation(operation: Operation[T], executor: Executor, step: Step 
         return result
 
 
-async def _clean_up(operation: Operation[T], executor: Executor, step: Step) -> T:
+async def _clean_up[T](operation: Operation[T], executor: Executor, step: Step) -> T:
     """Resumes an interrupted operation in a task, which a cancellation of the caller leaves."""
     task = asyncio.create_task(run_operation(operation, executor, step))
     try:

@@ -11,7 +11,7 @@ from collections.abc import Awaitable, Callable, Coroutine, Generator
 from dataclasses import dataclass, replace
 from enum import Enum, auto
 from http import HTTPStatus
-from typing import Any, Protocol, TypeAlias, TypeVar, cast
+from typing import Any, Protocol, cast
 from urllib.parse import urljoin, urlsplit
 
 from vard_http.client._error_texts import REJECTED_BEFORE_PROPOSAL, ErrorText
@@ -25,8 +25,6 @@ from vard_http.client.errors import (
 from vard_http.client.model import Response, error_from_response
 from vard_http.client.requests import Call, Request, without_trailing_slash
 from vard_http.client.transport.endpoints import Endpoints
-
-T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -96,14 +94,14 @@ class Abandon:
 class Secondary:
     """The step that performs `step` with a long poll of its own, so that the first stays open."""
 
-    step: "Step"
+    step: Step
 
 
 class Runner(Protocol):
     """Runs an operation beside others. `adjust` may change each of its attempts."""
 
-    def __call__(
-        self, operation: "Operation[T]", adjust: Callable[[Attempt], Attempt] | None = None
+    def __call__[T](
+        self, operation: Operation[T], adjust: Callable[[Attempt], Attempt] | None = None
     ) -> Coroutine[Any, Any, T]: ...
 
 
@@ -114,11 +112,11 @@ class Await:
     function: Callable[[Runner], Awaitable[Any]]
 
 
-Step: TypeAlias = Attempt | Listen | Pause | Abandon | Secondary | Await
-Outcome: TypeAlias = Response | Failure | Open | None
+type Step = Attempt | Listen | Pause | Abandon | Secondary | Await
+type Outcome = Response | Failure | Open | None
 """An Outcome is the result of a step. That of a Pause or an Abandon is None."""
 
-Operation: TypeAlias = Generator[Step, Outcome, T]
+type Operation[T] = Generator[Step, Outcome, T]
 
 
 class Decision(Enum):
@@ -144,7 +142,7 @@ _MAX_REDIRECTS = 5
 _REDIRECT_STATUSES = (301, 302, 307, 308)
 
 
-def awaiting(function: Callable[[Runner], Awaitable[T]]) -> Operation[T]:
+def awaiting[T](function: Callable[[Runner], Awaitable[T]]) -> Operation[T]:
     """Returns the result of `function`, or raises its error."""
     return cast(T, (yield Await(function)))
 
@@ -176,7 +174,7 @@ def decide(outcome: Response | Failure, *, repeatable: bool, final: bool = False
     return Decision.NEXT if repeatable else Decision.UNKNOWN
 
 
-def exchange(call: Call[T], endpoints: Endpoints, timeout: float | None = None) -> Operation[T]:
+def exchange[T](call: Call[T], endpoints: Endpoints, timeout: float | None = None) -> Operation[T]:
     """Tries each endpoint once, until one gives a final response. Returns the call's result.
 
     A member that fails a read because the leader has changed is tried a second time.
@@ -219,7 +217,7 @@ def exchange(call: Call[T], endpoints: Endpoints, timeout: float | None = None) 
     raise (QuorumReadFailed if call.optional_quorum and was_sent else ClusterUnavailable)(errors)
 
 
-def _read_result(call: Call[T], response: Response, endpoint: str) -> T:
+def _read_result[T](call: Call[T], response: Response, endpoint: str) -> T:
     try:
         return call.read(response)
     except InvalidAnswer as error:

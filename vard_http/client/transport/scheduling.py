@@ -10,14 +10,11 @@ from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field, replace
 from itertools import count
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 from vard_http.client.errors import ClusterUnavailable
 from vard_http.client.transport.endpoints import Endpoints
 from vard_http.client.transport.exchange import Attempt, Operation, Runner
-
-T = TypeVar("T")
-Item = TypeVar("Item")
 
 REFRESHES_PER_TTL: Final = 3
 """A key is refreshed after a third of its TTL, which leaves two thirds for the response."""
@@ -117,7 +114,7 @@ class Scheduler:
         """Returns how many copies of a request can be in flight."""
         return max(len(self._endpoints.urls), _MIN_COPIES)
 
-    async def request(
+    async def request[T](
         self, run: Runner, start: Callable[[], Operation[T]], timing: Timing, priority: float
     ) -> T:
         """Returns the result of the operation that `start` makes. Raises its errors."""
@@ -129,7 +126,7 @@ class Scheduler:
         finally:
             slots.release()
 
-    async def refresh(
+    async def refresh[Item, T](
         self,
         run: Runner,
         start: Callable[[Sequence[Item]], Operation[Sequence[T]]],
@@ -159,7 +156,7 @@ class Scheduler:
                 if self._batches.get(ttl) is batch:
                     del self._batches[ttl]
 
-    async def _send(
+    async def _send[Item, T](
         self,
         run: Runner,
         start: Callable[[Sequence[Item]], Operation[Sequence[T]]],
@@ -188,7 +185,7 @@ class Scheduler:
         finally:
             slots.release()
 
-    async def _hedge(self, run: Runner, start: Callable[[], Operation[T]], timing: Timing) -> T:
+    async def _hedge[T](self, run: Runner, start: Callable[[], Operation[T]], timing: Timing) -> T:
         """Returns the first result of any copy. Raises ClusterUnavailable if all have failed."""
         asked: list[str] = []
 

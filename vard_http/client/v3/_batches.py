@@ -5,12 +5,10 @@ etcd's defaults, and are halved from then on whenever one is rejected for its si
 """
 
 from collections.abc import Callable, Iterator, Sequence
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 from vard_http.client.errors import ClientError, ClusterUnavailable
 from vard_http.client.v3.limits import has_too_many_operations, is_too_large
-
-T = TypeVar("T")
 
 MAX_BATCH_WRITES: Final = 100
 MAX_BATCH_BYTES: Final = 512 << 10
@@ -28,7 +26,7 @@ def size_of_write(key: bytes | str, value: bytes | None) -> int:
     return 2 * len(key) + len(value or b"") + _WRITE_OVERHEAD_BYTES
 
 
-class Batcher(Generic[T]):
+class Batcher[T]:
     """Divides writes into batches, and remembers the limits that it has met.
 
     `commit` applies a batch as one transaction, or raises ClientError. If `is_of_one_write` says

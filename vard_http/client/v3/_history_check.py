@@ -23,7 +23,7 @@ class Header(NamedTuple):
     revision: int
 
     @classmethod
-    def of(cls, message: Mapping[str, Any]) -> "Header":
+    def of(cls, message: Mapping[str, Any]) -> Header:
         header = message.get("header") or {}
         revision = int(header.get("revision", 0))
         return cls(header.get("cluster_id"), header.get("member_id"), revision)

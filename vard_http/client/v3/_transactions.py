@@ -1,10 +1,7 @@
 """Implements the v3 clients' transactions, and repeats them after conflicts."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterator
-from typing import TypeVar
 
 from vard_http.client._error_texts import ErrorText
 from vard_http.client.errors import ClientError
@@ -95,9 +92,6 @@ class Txn(Blocking, BaseTxn):
 
 class AsyncTxn(Asynchronous, BaseTxn):
     """A `Txn` for `async with`, whose `get` is awaited."""
-
-
-TxnT = TypeVar("TxnT", Txn, AsyncTxn)
 
 
 @contextlib.contextmanager

@@ -3,8 +3,6 @@
 Every call raises Refused with etcd's message if it is rejected.
 """
 
-from __future__ import annotations
-
 from base64 import b64decode
 from collections.abc import Mapping
 from dataclasses import replace

@@ -1,11 +1,8 @@
 """Assembles `Client` and `AsyncClient` for the v3 API."""
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
-from typing import Generic, TypeVar
 
 from vard_http.client.base import AsyncBaseClient, BaseClient, BlockingBaseClient
 from vard_http.client.model import Member
@@ -19,15 +16,13 @@ from vard_http.client.v3._paging import read_range
 from vard_http.client.v3._transactions import AsyncTxn as AsyncTxn
 from vard_http.client.v3._transactions import BaseTxn as BaseTxn
 from vard_http.client.v3._transactions import Txn as Txn
-from vard_http.client.v3._transactions import TxnT, suppress_conflict
+from vard_http.client.v3._transactions import suppress_conflict
 from vard_http.client.v3.keys import Range
 from vard_http.client.v3.messages import Api, AuthenticatedBodyReader
 from vard_http.client.v3.watching import Watcher
 
-T = TypeVar("T")
 
-
-class Operations(BaseClient, Generic[TxnT]):
+class Operations[TxnT: (Txn, AsyncTxn)](BaseClient):
     """Defines the v3 methods once, for both the blocking and the async client."""
 
     _txn: Callable[..., TxnT]
@@ -90,7 +85,7 @@ class Operations(BaseClient, Generic[TxnT]):
     def _members_call(self) -> Call[Sequence[Member]]:
         return maintenance.members().returning(tuple)
 
-    def _exchange(self, call: Call[T]) -> Operation[T]:
+    def _exchange[T](self, call: Call[T]) -> Operation[T]:
         return self.api.exchange(call)
 
     def _body_reader(self, endpoint: str, request: Request, timeout: float) -> EventSource[bytes]:
@@ -102,7 +97,7 @@ class Client(BlockingBaseClient, Operations[Txn]):
 
     _txn = Txn
 
-    def transact(self, function: Callable[[Txn], T]) -> T:
+    def transact[T](self, function: Callable[[Txn], T]) -> T:
         """Calls `function` with a transaction, commits that, and returns the function's result.
 
         If another client has changed a key that was read, nothing is written, and the function is
@@ -123,7 +118,7 @@ class AsyncClient(AsyncBaseClient, Operations[AsyncTxn]):
 
     _txn = AsyncTxn
 
-    async def transact(self, function: Callable[[AsyncTxn], Awaitable[T]]) -> T:
+    async def transact[T](self, function: Callable[[AsyncTxn], Awaitable[T]]) -> T:
         """Awaits `function` with a transaction, commits that, and returns the function's result.
 
         If another client has changed a key that was read, nothing is written, and the function is

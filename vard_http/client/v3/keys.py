@@ -1,7 +1,5 @@
 """Builds the v3 calls that read and write keys. Strings are encoded as UTF-8."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import replace
 from typing import Any, NamedTuple

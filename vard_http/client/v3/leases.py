@@ -1,7 +1,5 @@
 """Builds the v3 calls that renew and inspect leases."""
 
-from __future__ import annotations
-
 from base64 import b64decode
 from collections.abc import Mapping, Sequence
 from contextlib import suppress

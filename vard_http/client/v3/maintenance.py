@@ -1,7 +1,5 @@
 """Builds the v3 calls for compaction, defragmentation, alarms and membership."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Sends calls to the JSON gateway of etcd's v3 API, and manages the auth token."""
 
-from __future__ import annotations
-
 import json
 from base64 import b64encode
 from binascii import a2b_base64
@@ -9,7 +7,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import replace
 from http import HTTPStatus
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from vard_http._util.grpc_codes import Code
 from vard_http.client._error_texts import ErrorText
@@ -187,9 +185,6 @@ class LineSplitter:
         return lines
 
 
-T = TypeVar("T")
-
-
 _MAX_LOGINS_PER_CALL = 3
 """A new token can be stale already, because each change of a user or role invalidates JWTs."""
 
@@ -206,7 +201,7 @@ class Api:
         """The auth token: None before the first login, and empty if none is needed."""
         self._login = login
 
-    def exchange(self, call: Call[T], timeout: float | None = None) -> Operation[T]:
+    def exchange[T](self, call: Call[T], timeout: float | None = None) -> Operation[T]:
         """Sends a call and returns its result. Logs in and retries if the token is stale."""
 
         def send(request: Request) -> Operation[T]:
@@ -214,7 +209,9 @@ class Api:
 
         return self.with_token(call.request, send)
 
-    def with_token(self, request: Request, send: Callable[[Request], Operation[T]]) -> Operation[T]:
+    def with_token[T](
+        self, request: Request, send: Callable[[Request], Operation[T]]
+    ) -> Operation[T]:
         """Runs `send` with the signed request, and again after a login if the token is stale.
 
         A member applies no request whose token it rejects, so this is safe for writes too.

@@ -175,7 +175,7 @@ class Watcher(BaseWatcher[Event]):
     def _read_index(self) -> Operation[int]:
         return (yield from self._history.read_header(self._current_endpoint())).revision
 
-    def _copy(self, after: int) -> "Watcher":
+    def _copy(self, after: int) -> Watcher:
         watcher = Watcher(self._api, self._key, prefix=self._is_prefix, revision=after + 1)
         watcher._endpoints = Endpoints([self._current_endpoint()])
         return watcher

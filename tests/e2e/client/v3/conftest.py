@@ -1,7 +1,5 @@
 """Overrides the `client` fixture with a v3 client, and deletes all keys afterwards."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

@@ -1,7 +1,5 @@
 """Builds the responses of a v3 watch, for tests that drive the client without a server."""
 
-from __future__ import annotations
-
 import json
 
 from tests.harness.in_process.client_steps import make_response

@@ -1,7 +1,5 @@
 """Tests that run the v3 examples of docs/guides/python-client.md, some while members are killed."""
 
-from __future__ import annotations
-
 import contextlib
 import io
 import re

@@ -1,7 +1,5 @@
 """Tests that check, without a server, that the errors of every etcd version are understood."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """Checks, without a server, how the v3 `Client.keep` recovers from a lost lease."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 

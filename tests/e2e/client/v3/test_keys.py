@@ -1,7 +1,5 @@
 """v3 keys, transactions and logins, on etcd and on vard_http."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

@@ -1,7 +1,5 @@
 """The lease methods, and that locks and watches outlive their auth tokens."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.harness.servers.processes import start_server

@@ -1,7 +1,5 @@
 """v3 watches, keepalives, mirrors and locks, on etcd and on vard_http."""
 
-from __future__ import annotations
-
 import itertools
 
 import pytest

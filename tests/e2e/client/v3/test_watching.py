@@ -1,7 +1,5 @@
 """Tests that check, without a server, on which member and at which revision a v3 watch resumes."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 

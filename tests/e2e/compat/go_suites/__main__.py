@@ -13,8 +13,6 @@ member without a quorum, and vard_http proposes nothing in that state. Most of t
 against etcd processes, because they rely on the timing or the settings of an embedded server.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

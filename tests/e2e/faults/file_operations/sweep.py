@@ -111,7 +111,7 @@ class Sweep:
             signal.signal(signal.SIGINT, signal.default_int_handler)
             signal.alarm(int(TIMEOUT_SECONDS))
             status = self._phase.run(self._space) or 0
-        except (StorageError, KeyboardInterrupt):
+        except StorageError, KeyboardInterrupt:
             pass  # The commands report both in one line.
         except BaseException:
             traceback.print_exc()

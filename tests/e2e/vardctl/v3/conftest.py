@@ -1,7 +1,5 @@
 """Fixtures that share one etcd and one vard_http among the tests of vardctl's v3 commands."""
 
-from __future__ import annotations
-
 import shlex
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests of vardctl's commands for v3's users, roles, alarms and compaction."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """Checks that v3 keys and their leases survive `dump` and `load`."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """The commands that read and write v3 keys, and how the API is chosen."""
 
-from __future__ import annotations
-
 import base64
 import json
 

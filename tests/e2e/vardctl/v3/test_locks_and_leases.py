@@ -1,7 +1,5 @@
 """`lock`, `elect` and `lease` in v3, also together with etcdctl."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

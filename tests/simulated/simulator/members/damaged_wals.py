@@ -66,7 +66,7 @@ def _check_damage(world, image, ends, rng):
     for each in rng.sample(damaged, 2):
         try:
             content = from_image(world, each, "backup")
-        except (TransferError, StorageError):
+        except TransferError, StorageError:
             world.count("damage noticed")
         else:
             require_all(check_content(world, content), intact)

@@ -29,7 +29,7 @@ async def salvage_drill(world, host, rng):
         damaged = {_DATABASE: _damage(image[_DATABASE], rng)}
         try:
             content = salvage(world, damaged, allow_gaps=False)
-        except (TransferError, StorageError):
+        except TransferError, StorageError:
             world.count("damage noticed")
             with suppress(TransferError, StorageError), world.system.unchecked():
                 read_backup(save(world, salvage(world, damaged, allow_gaps=True)))

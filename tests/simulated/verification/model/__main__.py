@@ -1,7 +1,5 @@
 """Runs the model checker: python -m tests.simulated.verification.model --scope NAME --wide."""
 
-from __future__ import annotations
-
 import argparse
 import sys
 

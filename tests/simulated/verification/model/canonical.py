@@ -5,8 +5,6 @@ times with each other, and the search fires timers at any moment by moving a clo
 milliseconds or past the relevant deadline. The form keeps only whether a lease holds.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import lru_cache
 from typing import Any

@@ -1,7 +1,5 @@
 """Enumerates the events that can happen next in a world, within a scope's bounds."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import NamedTuple
 

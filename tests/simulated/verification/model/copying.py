@@ -1,11 +1,9 @@
 """Copies a Raft core, so that each branch of the search has its own."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Sequence
 from copy import copy
-from typing import Any, TypeVar
+from typing import Any
 
 from vard_http.raft import Raft
 from vard_http.raft.log import Log
@@ -13,12 +11,10 @@ from vard_http.raft.progress import Progress
 from vard_http.raft.read_queue import ReadQueue
 from vard_http.raft.state import State
 
-T = TypeVar("T")
-
 _OWN = (Raft, State, Log, Progress, ReadQueue)
 
 
-def copied(value: T) -> T:
+def copied[T](value: T) -> T:
     """Returns a copy that shares only immutable objects with the original."""
     kind: Any = type(value)
     if isinstance(value, list | set | deque):

@@ -1,7 +1,5 @@
 """Formats a failing search path as readable text."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from tests.simulated.verification.model.choices import Choice

@@ -1,7 +1,5 @@
 """Models a server's durable state for the model checker."""
 
-from __future__ import annotations
-
 import msgspec
 
 from vard_http.raft import Entry, HardState, SnapshotMeta

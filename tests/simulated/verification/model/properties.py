@@ -4,8 +4,6 @@ Invariants of one server are checked within its step. Those of the cluster are c
 observations that a step reports, and between pairs of logs.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 import msgspec

@@ -1,7 +1,5 @@
 """A scope: the bounds and the initial state of one search."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

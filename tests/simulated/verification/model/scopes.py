@@ -1,7 +1,5 @@
 """Lists the model checker's scopes, with the bounds that the tests use."""
 
-from __future__ import annotations
-
 from tests.simulated.verification.model.scope import Scope
 from tests.simulated.verification.model.script import Script
 from tests.simulated.verification.model.world import Budget

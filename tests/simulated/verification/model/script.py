@@ -1,7 +1,5 @@
 """Drives a modelled cluster step by step, to set up a search or replay its result."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection
 
 from tests.simulated.verification.model.choices import HEARTBEAT, TIMEOUT, Choice

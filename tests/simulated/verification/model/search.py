@@ -3,8 +3,6 @@
 A scope sets the initial state and the bounds of a search, and a `World` is one cluster state.
 """
 
-from __future__ import annotations
-
 from array import array
 from collections.abc import Callable
 

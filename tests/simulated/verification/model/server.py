@@ -4,8 +4,6 @@ A step depends only on the server and the event, so the search executes each suc
 caches its `Outcome`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Literal
 

@@ -1,7 +1,5 @@
 """Tests that run the model checker on every scope, and check the search itself."""
 
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 

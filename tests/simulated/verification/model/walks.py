@@ -4,8 +4,6 @@ The exhaustive search cannot check them: their ghost variables record the whole 
 different pasts would never be equal. A walk has only one past.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from random import Random
 

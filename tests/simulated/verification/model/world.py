@@ -4,8 +4,6 @@ Servers and packets are interned, so a world is a few small numbers and worlds s
 parts. Server steps are cached by (server, event).
 """
 
-from __future__ import annotations
-
 from array import array
 from collections.abc import Iterator
 from hashlib import blake2b

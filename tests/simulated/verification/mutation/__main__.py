@@ -3,8 +3,6 @@
 python -m tests.simulated.verification.mutation [NAME ...]
 """
 
-from __future__ import annotations
-
 import argparse
 import sys
 import time

@@ -1,7 +1,5 @@
 """Provides shorthands for the mutant tables."""
 
-from __future__ import annotations
-
 from tests.simulated.verification.mutation.checks import (
     CampaignCheck,
     Check,

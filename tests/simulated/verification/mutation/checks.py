@@ -1,7 +1,5 @@
 """The checks that can catch a mutant. Each returns a Catch, or None."""
 
-from __future__ import annotations
-
 import contextlib
 import io
 import json

@@ -1,7 +1,5 @@
 """Lists the mutants of the Raft core. A test runs the first check of each, usually the fastest."""
 
-from __future__ import annotations
-
 from tests.simulated.verification.mutation.builders import caught, core, model, stale_reads, unit
 from tests.simulated.verification.mutation.faults import (
     durability,

@@ -4,8 +4,6 @@ Many seeds of each profile catch its mutant, so a change that shifts the schedul
 The mutants that have only a unit test need a situation that the simulation has not reached.
 """
 
-from __future__ import annotations
-
 from tests.simulated.verification.mutation.builders import (
     caught,
     core,

@@ -6,8 +6,6 @@ whole members and name the properties that may fail, and `campaign` injects a fa
 processes.
 """
 
-from __future__ import annotations
-
 from tests.simulated.verification.mutation.builders import (
     campaign,
     caught,

@@ -1,7 +1,5 @@
 """A mutant: a deliberate bug and the checks that must catch it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import msgspec

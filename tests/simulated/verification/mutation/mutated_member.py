@@ -3,8 +3,6 @@
 python -m tests.simulated.verification.mutation.mutated_member FLAGS... NAME
 """
 
-from __future__ import annotations
-
 import sys
 
 import pytest

@@ -1,7 +1,5 @@
 """Checks that the ordinary profiles find faults of linearizable reads, as the narrow ones do."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.simulated.simulator import server

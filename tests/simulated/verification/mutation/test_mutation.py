@@ -1,7 +1,5 @@
 """Checks that each mutant is caught by its first check, and that none is stale."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.harness.paths import ROOT

@@ -1,7 +1,5 @@
 """Ports vard's key-value state machine (uwplse/verdi, theories/Systems/VarD.v)."""
 
-from __future__ import annotations
-
 Input = (
     tuple[str, str]  # GET key, DEL key
     | tuple[str, str, str]  # PUT key value

@@ -7,10 +7,8 @@ Nothing is optimised, improved or shared with production code, so that the port 
 recordings of the original.
 """
 
-from __future__ import annotations
-
 from functools import reduce
-from typing import Literal, TypeVar
+from typing import Literal
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -18,9 +16,7 @@ from msgspec.structs import replace
 from tests.simulated.verification.reference.machine import Data, Input, Output, handler
 
 Type = Literal["Follower", "Candidate", "Leader"]
-K = TypeVar("K")
-V = TypeVar("V")
-Assoc = tuple[tuple[K, V], ...]
+type Assoc[K, V] = tuple[tuple[K, V], ...]
 """An association list: an update replaces a pair in place, a new key goes to the end."""
 
 
@@ -118,13 +114,13 @@ class State(Struct, frozen=True):
 Step = tuple[Outputs, State, Sent]
 
 
-def assoc_set(pairs: Assoc[K, V], key: K, value: V) -> Assoc[K, V]:
+def assoc_set[K, V](pairs: Assoc[K, V], key: K, value: V) -> Assoc[K, V]:
     if any(k == key for k, _ in pairs):
         return tuple((k, value if k == key else v) for k, v in pairs)
     return (*pairs, (key, value))
 
 
-def assoc_default(pairs: Assoc[K, V], key: K, default: V) -> V:
+def assoc_default[K, V](pairs: Assoc[K, V], key: K, default: V) -> V:
     return dict(pairs).get(key, default)
 
 

@@ -1,7 +1,5 @@
 """Replays a recorded run on the reference port and reports the first difference."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from tests.simulated.verification.reference.raft import (

@@ -3,8 +3,6 @@
 data/verdi-traces/README.md describes the format.
 """
 
-from __future__ import annotations
-
 import gzip
 from collections.abc import Callable
 from pathlib import Path

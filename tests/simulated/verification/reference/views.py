@@ -1,7 +1,5 @@
 """Converts a replayed run into the Views and the history that the theorems check."""
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Iterator
 from functools import cache
 

@@ -1,7 +1,5 @@
 """States Verdi's theorems about committed and applied entries."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Hashable, Iterator, Mapping, Sequence
 from typing import Protocol

@@ -1,7 +1,5 @@
 """States Verdi's theorems about votes and leaders."""
 
-from __future__ import annotations
-
 from tests.simulated.verification.theorems.theorem import Theorems, Violations
 from tests.simulated.verification.theorems.view import RequestVoteReply, Role, Server, View
 

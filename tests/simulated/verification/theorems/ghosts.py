@@ -5,8 +5,6 @@ between two Views, so the code under test needs no instrumentation. They are exa
 taken after every handler. Otherwise they miss events, and CommitRecordedCommitted is too strict.
 """
 
-from __future__ import annotations
-
 from collections.abc import Hashable
 
 from msgspec.structs import replace

@@ -1,7 +1,5 @@
 """States Verdi's theorems about the history of client requests and responses."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Hashable, Iterable, Iterator
 
 from msgspec import Struct

@@ -10,8 +10,6 @@ with past states. On one View it finds what the definitions find (test_increment
     checker.observe([server], sent, delivered)      # then only the changes; raises Violation
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 
 from tests.simulated.verification.theorems.commitment import (

@@ -4,8 +4,6 @@ An AppendEntries is treated as a piece of a log that starts after (`prev_index`,
 the position of a log's start is known, so nothing before it is compared.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import combinations, pairwise
 

@@ -1,7 +1,5 @@
 """The incremental checker's records of elections, logs and commits."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Hashable, Iterable, Iterator
 

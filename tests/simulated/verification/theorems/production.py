@@ -4,8 +4,6 @@ These are snapshots, membership changes, learners and asynchronous writes. "Thes
 Ongaro's dissertation (2014).
 """
 
-from __future__ import annotations
-
 from itertools import pairwise
 
 from tests.simulated.verification.theorems.commitment import Past, other_state

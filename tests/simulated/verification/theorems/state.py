@@ -1,7 +1,5 @@
 """Collects all theorems that are checked on a single View."""
 
-from __future__ import annotations
-
 from tests.simulated.verification.theorems import commitment, elections, logs, production
 from tests.simulated.verification.theorems.theorem import Theorems
 from tests.simulated.verification.theorems.view import View

@@ -4,8 +4,6 @@ Within one incarnation, a server's state in memory never goes backward. Across a
 state never does.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from msgspec import Struct

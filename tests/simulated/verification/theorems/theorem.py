@@ -1,13 +1,8 @@
 """Defines how a theorem is declared and checked."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
-from typing import Generic, TypeVar
 
 from msgspec import Struct
-
-Subject = TypeVar("Subject")
 
 Violations = Iterator[str]
 """A theorem yields one message for each violation, and nothing if it holds."""
@@ -21,7 +16,7 @@ class Violation(AssertionError):
         self.theorem = theorem
 
 
-class Theorem(Struct, Generic[Subject], frozen=True):
+class Theorem[Subject](Struct, frozen=True):
     """Pairs a theorem's name with its check.
 
     `stated_in` is a file below theories/ in uwplse/verdi-raft, or a section of Ongaro's thesis for
@@ -36,7 +31,7 @@ class Theorem(Struct, Generic[Subject], frozen=True):
         return next(self.violations(subject), None) is None
 
 
-class Theorems(Generic[Subject]):
+class Theorems[Subject]:
     """Collects the theorems about one kind of subject, in definition order."""
 
     def __init__(self, *parts: Theorems[Subject]) -> None:

@@ -14,8 +14,6 @@ its state in memory and the part that is `durable`. Views of production servers 
 - `in_flight` holds the messages that may still arrive. A lost message may stay in it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Hashable
 from enum import Enum
 from typing import Protocol

@@ -1,7 +1,5 @@
 """Tests the parsing of the Authorization header (v2 contract 14.1)."""
 
-from __future__ import annotations
-
 import pytest
 
 from vard_http._api.common.basic_auth import parse_basic_auth

@@ -1,7 +1,5 @@
 """Tests the cache and the fair queue of password checks."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import threading

@@ -1,7 +1,5 @@
 """Provides a service, a request handler and a client for the tests of the HTTP API."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 
 import pytest

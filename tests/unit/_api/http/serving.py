@@ -1,7 +1,5 @@
 """Runs a whole member in process, and serves its HTTP API in each of the supported ways."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import AsyncIterator
 from dataclasses import dataclass

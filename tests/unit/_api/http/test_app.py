@@ -1,7 +1,5 @@
 """Tests the HTTP API on a member's listener, on aiohttp's server, and mounted in another app."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from base64 import b64encode

@@ -1,7 +1,5 @@
 """A body that cannot be read must not pass for an empty one, which many endpoints would execute."""
 
-from __future__ import annotations
-
 import orjson
 import pytest
 

@@ -1,7 +1,5 @@
 """Tests an HTTP/1 connection: pipelining, backpressure, timeouts and closing."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 from itertools import pairwise

@@ -1,7 +1,5 @@
 """Tests how the built-in listener calls the handlers and sends their responses."""
 
-from __future__ import annotations
-
 import asyncio
 from base64 import b64encode
 

@@ -1,7 +1,5 @@
 """Tests that PUT /config/local/log accepts and rejects the same bodies as etcd."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests the limits and the listeners of a member that runs in this process."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import contextlib

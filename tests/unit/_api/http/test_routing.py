@@ -1,7 +1,5 @@
 """Tests the routing of methods and paths (v2 contract 1.1 to 1.4)."""
 
-from __future__ import annotations
-
 from typing import cast
 
 import pytest

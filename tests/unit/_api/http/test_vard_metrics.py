@@ -1,7 +1,5 @@
 """Tests the metrics named vard_*, which etcd does not have."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from tests.harness.in_process.http_api import running_replica

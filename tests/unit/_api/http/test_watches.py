@@ -1,7 +1,5 @@
 """Tests how v2 watches are written to a connection, and how they end (v2 contract 10)."""
 
-from __future__ import annotations
-
 import orjson
 import pytest
 from structlog.testing import capture_logs

@@ -1,7 +1,5 @@
 """Tests WebSockets on the JSON gateway's streams, with both servers (v3 contract 7.3)."""
 
-from __future__ import annotations
-
 import asyncio
 from base64 import b64encode
 

@@ -1,7 +1,5 @@
 """Tests the authentication and authorization of v2 requests (v2 contract 13.5, 14.1, 14.5)."""
 
-from __future__ import annotations
-
 import asyncio
 from base64 import b64encode
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Tests the translation of request parameters to operations (v2 contract 4.2, 4.3, 5.1)."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests that printing an object never reveals a password or its hash."""
 
-from __future__ import annotations
-
 import io
 from base64 import b64encode
 

@@ -1,7 +1,5 @@
 """How lease IDs and directory keys are encoded in the v3 store."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 
 import pytest

@@ -1,7 +1,5 @@
 """Checks that v2 commands on v3 keys behave as they do in a native v2 store."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from itertools import count
 

@@ -1,7 +1,5 @@
 """Checks that UpstreamWatcher fails over and reloads without missing a change."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import AsyncIterator, Mapping

@@ -1,7 +1,5 @@
 """Creates replicas whose v3 rows are in real storage, and proposes requests to them."""
 
-from __future__ import annotations
-
 import random
 import time
 from typing import Any

@@ -1,7 +1,5 @@
 """Checks that frames, requests and responses match vard's own client and server."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests that execute the examples in docs/internals/vard-protocol.md."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -1,7 +1,5 @@
 """The outcome of vard requests across leader changes, auth and quota."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """Tests of one vard connection: ordering, timeouts, backpressure and limits."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 

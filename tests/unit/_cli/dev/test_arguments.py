@@ -1,7 +1,5 @@
 """The command-line arguments of `vard-http dev`."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

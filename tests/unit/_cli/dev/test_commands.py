@@ -1,7 +1,5 @@
 """The parsing of the commands that are typed into `vard-http dev`."""
 
-from __future__ import annotations
-
 import pytest
 
 from vard_http._cli.dev.commands import CommandError, parse_command, select_nodes

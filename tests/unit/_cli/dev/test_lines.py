@@ -1,7 +1,5 @@
 """How `vard-http dev` formats log lines and the cluster's status."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.harness.servers.dev_support import healthy_view, set_status

@@ -1,7 +1,5 @@
 """The ports, flags and environment that `vard-http dev` gives its members."""
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Mapping
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Checks how `vard-http dev` handles termination signals."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

@@ -1,7 +1,5 @@
 """How `vard-http dev` derives the leader and health from member statuses."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.harness.servers.dev_support import healthy_view, set_status

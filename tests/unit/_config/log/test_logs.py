@@ -1,7 +1,5 @@
 """Checks that log lines have etcd's formats and respect the log level."""
 
-from __future__ import annotations
-
 import json
 import logging
 import re

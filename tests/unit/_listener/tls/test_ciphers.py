@@ -1,7 +1,5 @@
 """Tests the translation of Go's cipher suite names to OpenSSL's."""
 
-from __future__ import annotations
-
 import pytest
 
 from vard_http._config.setting import CIPHERS

@@ -1,7 +1,5 @@
 """Tests which certificates the TLS contexts accept, and how they reject the others."""
 
-from __future__ import annotations
-
 import socket
 import ssl
 from concurrent.futures import ThreadPoolExecutor

@@ -1,7 +1,5 @@
 """Tests which host names and addresses a certificate is valid for."""
 
-from __future__ import annotations
-
 import socket
 
 import pytest

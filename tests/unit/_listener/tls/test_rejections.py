@@ -1,7 +1,5 @@
 """Tests that rejected TLS connections are logged without flooding the log."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests replacing a certificate while the server is running."""
 
-from __future__ import annotations
-
 import shutil
 from dataclasses import asdict
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests that certificates on a revocation list are rejected."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests the self-signed certificates of --auto-tls and --peer-auto-tls."""
 
-from __future__ import annotations
-
 import ssl
 from dataclasses import replace
 from datetime import timedelta

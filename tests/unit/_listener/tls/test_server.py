@@ -1,7 +1,5 @@
 """Tests how a TLS port accepts and rejects connections, on real sockets."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import socket

@@ -1,7 +1,5 @@
 """Fakes the HTTP endpoints of members, for tests of the polling code."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from typing import Any

@@ -1,7 +1,5 @@
 """The rule that reports on scheduled backups."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.harness.samples.cluster_snapshots import HOUR, healthy_metrics

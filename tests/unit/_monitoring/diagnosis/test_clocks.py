@@ -1,7 +1,5 @@
 """How clock offsets and skew are estimated from Date headers."""
 
-from __future__ import annotations
-
 import math
 import random
 

@@ -1,7 +1,5 @@
 """The consensus rules: health, quorum, leader, term, lag and peer connections."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """The rule that reports differences between the members' v3 data."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

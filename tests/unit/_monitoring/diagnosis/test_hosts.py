@@ -1,7 +1,5 @@
 """The rules for clocks, fsync latency, disk space and open files."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """The rules for member lists, advertised URLs, learners and versions."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

@@ -1,7 +1,5 @@
 """How /metrics and /debug/vars of vard_http and etcd are parsed."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

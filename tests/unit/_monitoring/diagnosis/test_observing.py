@@ -1,7 +1,5 @@
 """How an Observation, the input of the health rules, is collected."""
 
-from __future__ import annotations
-
 import math
 import time
 from email.utils import formatdate

@@ -1,7 +1,5 @@
 """Checks that polling finds all members and tracks them as they fail and return."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """How a joining member validates the member list of a running cluster."""
 
-from __future__ import annotations
-
 import contextlib
 import socket
 import ssl

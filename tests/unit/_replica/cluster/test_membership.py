@@ -1,7 +1,5 @@
 """Tests of etcd's rules for membership changes (v2 contract 13.2 to 13.4)."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 import pytest

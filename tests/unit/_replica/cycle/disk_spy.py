@@ -1,7 +1,5 @@
 """Records the writes of a replica, and holds them back on request."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Sequence
 

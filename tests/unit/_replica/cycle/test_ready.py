@@ -1,7 +1,5 @@
 """Tests of one member's Ready cycle: durability, errors, slow disks and key expiry."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 import time

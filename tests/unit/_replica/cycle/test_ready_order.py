@@ -1,7 +1,5 @@
 """What a follower does before its write, and what after it."""
 
-from __future__ import annotations
-
 from tests.harness.in_process.raft import THREE, entries, server
 from vard_http._replica.cycle.ready import process_ready
 from vard_http.raft import AppendEntries, InstallSnapshot, SnapshotMeta

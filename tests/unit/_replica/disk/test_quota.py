@@ -1,7 +1,5 @@
 """Which writes the quota rejects when space runs out, and for how long."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """Which chunks a follower gets: the stored ones, then persistent state."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """Checks that a series of writes cannot starve a read that needs the storage."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from types import SimpleNamespace

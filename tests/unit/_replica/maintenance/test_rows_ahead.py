@@ -2,8 +2,6 @@
 install.
 """
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The requests that DiscoveryClient sends to a scripted discovery service."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """Tests of discovery by DNS SRV records against a name server on loopback."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from collections.abc import AsyncIterator

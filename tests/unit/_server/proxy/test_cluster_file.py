@@ -1,7 +1,5 @@
 """The file in which the proxy stores the members' peer URLs."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

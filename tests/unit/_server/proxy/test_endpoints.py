@@ -1,7 +1,5 @@
 """Which endpoints the proxy tries, and when it retries one that failed."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """How the proxy rewrites the headers of requests and responses."""
 
-from __future__ import annotations
-
 import pytest
 
 from vard_http._server.proxy.headers import HOP_BY_HOP_HEADERS, request_headers, response_block

@@ -3,8 +3,6 @@
 The expected responses are the golden records of tests/e2e/conformance. No server is involved.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from typing import Any

@@ -1,7 +1,5 @@
 """How Accounts reads and caches the users and roles in the store."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

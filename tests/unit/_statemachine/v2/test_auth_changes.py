@@ -1,7 +1,5 @@
 """How grants and revokes change users and roles, and when they are rejected."""
 
-from __future__ import annotations
-
 import pytest
 
 from vard_http._statemachine.v2.auth_model import (

@@ -1,7 +1,5 @@
 """Checks that users and roles follow Go's JSON rules (v2 contract 14.1)."""
 
-from __future__ import annotations
-
 import pytest
 
 from vard_http._statemachine.v2.auth_json import (

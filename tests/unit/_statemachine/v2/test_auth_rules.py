@@ -1,7 +1,5 @@
 """Which keys a role's patterns give access to (v2 contract 14.5)."""
 
-from __future__ import annotations
-
 import pytest
 
 from vard_http._statemachine.v2.auth_model import ROOT, Permissions, Role, allows

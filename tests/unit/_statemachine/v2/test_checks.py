@@ -1,7 +1,5 @@
 """The errors of each operation and their precedence (v2 contract 5.2, 5.4)."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

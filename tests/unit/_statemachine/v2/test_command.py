@@ -1,7 +1,5 @@
 """How the v2 commands of the Raft log are encoded, decoded and applied."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 from hypothesis import given, settings

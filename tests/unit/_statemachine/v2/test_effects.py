@@ -1,7 +1,5 @@
 """The effect and the response of each operation (v2 contract 5.3, 5.5, 6)."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

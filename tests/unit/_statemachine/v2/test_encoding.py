@@ -1,7 +1,5 @@
 """Checks that JSON strings and times are written as Go writes them (v2 contract 2)."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime, timedelta
 
 import pytest

@@ -1,7 +1,5 @@
 """The status and body of each v2 error (v2 contract 7.1)."""
 
-from __future__ import annotations
-
 import pytest
 
 from vard_http._statemachine.v2 import StoreError

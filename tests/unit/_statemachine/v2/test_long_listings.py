@@ -1,7 +1,5 @@
 """Checks that batched rendering of a listing equals rendering node by node."""
 
-from __future__ import annotations
-
 import random
 from itertools import pairwise
 

@@ -1,7 +1,5 @@
 """Tests of gets of files and directories (v2 contract 5.6, 5.7)."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.harness.in_process.v2_store import NOW, SECOND, body_of, keys, store_with

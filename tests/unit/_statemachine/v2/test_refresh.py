@@ -1,7 +1,5 @@
 """Tests of writes with refresh=true (v2 contract 9)."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

@@ -1,7 +1,5 @@
 """Checks that `Store.size` matches the content of the tree."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """Checks that a store can be snapshotted, restored and compared by digest."""
 
-from __future__ import annotations
-
 from functools import partial
 
 import pytest

@@ -1,7 +1,5 @@
 """The counters of /v2/stats/store, with etcd's quirks (v2 contract 12.1)."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Checks that the incremental cleanup of deleted directories is unobservable."""
 
-from __future__ import annotations
-
 from itertools import pairwise
 
 import pytest

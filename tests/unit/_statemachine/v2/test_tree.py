@@ -1,9 +1,6 @@
 """The tree's copy-on-write, garbage collection and handling of deep keys."""
 
-from __future__ import annotations
-
 import gc
-import sys
 
 from tests.harness.in_process.v2_store import NOW, SECOND, store_with, swept
 from vard_http._statemachine.v2 import Directory, Store
@@ -19,8 +16,6 @@ def test_the_garbage_collector_tracks_no_part_of_the_tree() -> None:
         seen += 1
         assert not gc.is_tracked(entry)
         if isinstance(entry, Directory):
-            # Python 3.14 tracks every dict.
-            assert not gc.is_tracked(entry.children) or sys.version_info >= (3, 14)
             pending.extend(entry.children.values())
     assert seen == 6
 

@@ -1,7 +1,5 @@
 """The arithmetic of TTLs and the order of expiry (v2 contract 8)."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.harness.in_process.v2_store import NOW, SECOND, body_of, store_with, swept

@@ -1,7 +1,5 @@
 """Tests of watches that start at an index in the history (v2 contract 10.3, 10.5)."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.harness.in_process.v2_snapshots import dump, load

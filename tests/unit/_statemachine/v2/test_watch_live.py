@@ -1,7 +1,5 @@
 """Which watchers get live events (v2 contract 10.1, 10.2, 10.4, 10.6)."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 

@@ -52,7 +52,7 @@ class Load(msgspec.Struct, gc=False):
         """Returns the bytes in both directions."""
         return self.received + self.sent
 
-    def add(self, other: "Load", factor: float = 1) -> None:
+    def add(self, other: Load, factor: float = 1) -> None:
         """Adds `factor` times `other`."""
         self.requests += other.requests * factor
         self.received += other.received * factor

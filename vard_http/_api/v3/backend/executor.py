@@ -6,7 +6,6 @@ local store. A write is authorized and proposed, and the response is sent once i
 
 from collections.abc import Callable
 from functools import partial
-from typing import TypeVar
 
 from vard_http._api.v3.backend.authorizer import Authorizer
 from vard_http._api.v3.backend.backend import V3Backend
@@ -18,8 +17,6 @@ from vard_http._statemachine.mvcc.errors import StatusError
 from vard_http._statemachine.mvcc.log.commands import Response
 from vard_http._statemachine.mvcc.store import MvccStore
 from vard_http._util import clocks
-
-M = TypeVar("M", bound=Message)
 
 Query = Callable[[MvccStore], Response]
 """A Query computes a response from the store. It may raise StatusError."""
@@ -67,7 +64,9 @@ class RequestExecutor:
 
     # Writes.
 
-    def retry_if_space(self, call: Call, request: M, handler: Callable[[Call, M], None]) -> None:
+    def retry_if_space[M: Message](
+        self, call: Call, request: M, handler: Callable[[Call, M], None]
+    ) -> None:
         """Handles a write that has to wait for the quota's decision.
 
         It calls `handler` again if the write fits after all, and otherwise ends the call. A

@@ -12,8 +12,6 @@ look different. A member that does not reply is left out of the verdict.
 | they differ, and the silent voters would decide | an error is logged, but no alarm yet |
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import math

@@ -6,8 +6,6 @@ callbacks, because a task for each request would be too slow. `task_handler` and
 adapt coroutines for the RPCs where that does not matter.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Coroutine, Mapping, Sequence
 from dataclasses import dataclass, field
@@ -327,7 +325,6 @@ class ServerStream:
         self._resumed.clear()
         self.call.send(response)
         if self.call.busy:
-            # In Python 3.11, `wait_for` loses a cancellation that coincides with `resume`.
             async with asyncio.timeout(timeout):
                 await self._resumed.wait()
 

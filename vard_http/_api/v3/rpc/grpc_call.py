@@ -99,7 +99,7 @@ class CallConnection(Protocol):
     held_bytes: int
     incomplete_bytes: int
     stalls: Stalls
-    deadlines: dict["GrpcCall", float]
+    deadlines: dict[GrpcCall, float]
 
     @property
     def is_full(self) -> bool: ...

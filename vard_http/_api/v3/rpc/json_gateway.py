@@ -230,7 +230,7 @@ async def _stream_and_record(
 
 async def _stream_json(
     response: LargeResponse, memory: MemoryBudget, address: str, *, as_line: bool = False
-) -> AsyncGenerator[bytes, None]:
+) -> AsyncGenerator[bytes]:
     """Yields a large response in parts, reading it as memory allows. Raises StatusError.
 
     A line of a stream is one HTTP chunk, as in etcd, because clients such as etcd3gw parse each

@@ -86,7 +86,7 @@ class RequestReader:
         self._memory.release(self)
         self._abort()
 
-    async def texts(self) -> AsyncGenerator[bytes, None]:
+    async def texts(self) -> AsyncGenerator[bytes]:
         """Yields texts of whole requests, and at last any incomplete rest. Raises StatusError."""
         try:
             while part := await self._read_part():

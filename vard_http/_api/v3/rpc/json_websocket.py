@@ -65,7 +65,7 @@ async def _connect(stream: JsonStream, socket: WebSocket) -> None:
         await _send_responses(stream, socket)
     finally:
         receiving.cancel()
-        # On Python 3.14, a task that is cancelled in `asyncio.wait` stays in a reference cycle.
+        # A task that is cancelled in `asyncio.wait` would stay in a reference cycle.
         with suppress(asyncio.CancelledError):
             await receiving
 

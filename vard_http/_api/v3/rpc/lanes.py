@@ -36,6 +36,6 @@ def txn_lane(message: bytes) -> Lane:
                 return WRITE
             if is_operation and lane == LOCAL_READ:
                 lane = range_lane(message[start:end])
-    except (DecodeError, IndexError):
+    except DecodeError, IndexError:
         return WRITE
     return lane

@@ -42,7 +42,7 @@ class RequestWorker:
         return self._waiting.pop(call)
 
     def _finish(
-        self, call: Call, handle: _Handler, future: "asyncio.Future[Message | Status]"
+        self, call: Call, handle: _Handler, future: asyncio.Future[Message | Status]
     ) -> None:
         self._is_busy = False
         outcome = future.result()

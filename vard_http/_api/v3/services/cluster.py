@@ -5,7 +5,7 @@ A change responds with the list of all members once it has been applied on this 
 
 from collections.abc import Awaitable, Sequence
 from functools import partial
-from typing import Final, TypeVar
+from typing import Final
 
 from vard_http._api.v3.backend.authorizer import Authorizer
 from vard_http._api.v3.backend.backend import V3Backend
@@ -43,8 +43,6 @@ _ERROR_CODES: Final = {
     "too many learner members in cluster": FAILED_PRECONDITION,
 }
 """Maps other error texts to their codes. An unlisted error is temporary, and so UNAVAILABLE."""
-
-T = TypeVar("T")
 
 
 class ClusterService(RpcService):
@@ -158,7 +156,7 @@ def _parse_peer_urls(urls: Sequence[str]) -> tuple[str, ...]:
         raise StatusError(INVALID_ARGUMENT, "etcdserver: given member URLs are invalid") from None
 
 
-async def _await_change(change: Awaitable[T]) -> T:
+async def _await_change[T](change: Awaitable[T]) -> T:
     """Returns the result of a membership change, translating its failure into a StatusError."""
     try:
         return await change

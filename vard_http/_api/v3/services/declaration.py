@@ -9,7 +9,7 @@ from dataclasses import KW_ONLY, dataclass
 from enum import Enum, auto
 from functools import partial
 from inspect import iscoroutinefunction
-from typing import Any, ClassVar, Final, TypeVar
+from typing import Any, ClassVar, Final
 
 from vard_http._api.v3.backend.authorizer import Authorizer
 from vard_http._api.v3.rpc.calls import (
@@ -26,8 +26,6 @@ from vard_http._api.v3.rpc.calls import (
 from vard_http._listener.fairness.lanes import path_lane
 from vard_http._protobuf.protobuf import Message
 from vard_http._statemachine.mvcc.auth.permissions import AnyUser, RootUser
-
-F = TypeVar("F", bound=Callable[..., object])
 
 _DECLARATIONS: Final = "rpcs"
 """The attribute of a handler that lists the RPCs which it serves."""
@@ -95,7 +93,7 @@ class Rpc:
     precheck: Callable[[Any], object] | None = None
     """Raises the errors that etcd reports before it checks for USERS or ROOT."""
 
-    def __call__(self, handler: F) -> F:
+    def __call__[F: Callable[..., object]](self, handler: F) -> F:
         if self.shape is Shape.STREAM_HANDLER and self.allow is not Allow.PER_REQUEST:
             raise TypeError(f"{self.name} has to authorize each of its requests")
         vars(handler).setdefault(_DECLARATIONS, []).insert(0, self)

@@ -18,7 +18,7 @@ from collections.abc import Callable, Coroutine, Mapping
 from contextlib import closing, suppress
 from dataclasses import dataclass
 from math import inf
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 from vard_http._api.v3.backend.withdrawal import WITHDRAWN
 from vard_http._api.v3.rpc.calls import Call, as_same_user, call_locally
@@ -33,8 +33,6 @@ from vard_http._protobuf.messages import RangeRequest, RequestOp, TxnRequest, Tx
 from vard_http._protobuf.protobuf import Message
 from vard_http._statemachine.mvcc.errors import UNAVAILABLE, UNKNOWN, Status, StatusError
 from vard_http._statemachine.mvcc.keys.keyvalue import Fields, fields_of, key_of
-
-T = TypeVar("T")
 
 DEFAULT_LEASE_TTL_SECONDS: Final = 60
 """A client that names no lease is granted one with this TTL, and must keep it alive itself."""
@@ -161,7 +159,7 @@ class LockQueue:
         for task in self._writes:
             task.cancel()
 
-    def _spawn(self, write: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
+    def _spawn[T](self, write: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
         task = asyncio.create_task(write)
         self._writes.add(task)
         task.add_done_callback(self._writes.discard)

@@ -105,7 +105,7 @@ class WatchService(RpcService):
         shape=Shape.STREAM_HANDLER,
         may_wait_forever=True,
     )
-    def watch(self, call: Call) -> "WatchCall":
+    def watch(self, call: Call) -> WatchCall:
         """Opens a watch stream for `call`."""
         share = _ClientShare(self._shares, call.peer)
         return WatchCall(

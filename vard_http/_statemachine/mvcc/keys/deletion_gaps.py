@@ -51,7 +51,7 @@ class DeletionGaps:
 
     def encode(self) -> bytes:
         gaps = {_BUCKETS: self._everywhere, **self._by_bucket}
-        return b"".join(map(_GAP_FORMAT.pack, gaps, gaps.values()))
+        return b"".join(map(_GAP_FORMAT.pack, gaps, gaps.values(), strict=True))
 
     @classmethod
     def decode(cls, data: bytes) -> Self:

@@ -30,7 +30,7 @@ def _readable_stamps(item: Item, compacted: int, end: int) -> list[int]:
     return later if is_deletion(survivor) else [survivor, *later]
 
 
-def hash_readable(revisions: Revisions, into: "hashlib._Hash") -> Iterator[None]:
+def hash_readable(revisions: Revisions, into: hashlib._Hash) -> Iterator[None]:
     """Hashes everything that is readable now, independently of how far a sweep has come.
 
     It yields between slices. Writes may happen there, but no sweep may run.

@@ -88,7 +88,7 @@ class IndexLoader:
 
     def _join_rows_of_each_key(self, rows: list[Item]) -> list[Item]:
         keys = list(map(_key_of, rows))
-        is_repeated = [False, *map(eq, keys, islice(keys, 1, None))]
+        is_repeated = [False, *map(eq, keys, islice(keys, 1, None), strict=False)]
         items = list(compress(rows, map(not_, is_repeated)))
         # The rows before a deletion may have been dropped.
         for item in compress(items, map(not_, map(_created_of, items))):
@@ -137,6 +137,6 @@ def _items_of(segment: Segment) -> list[Item]:
     )
     # To save memory, the keys that one transaction created share one int object.
     shared: dict[int, int] = {}
-    created = map(shared.setdefault, segment.created, segment.created)
+    created = map(shared.setdefault, segment.created, segment.created, strict=False)
     columns = (segment.keys, stamps, repeat(()), created, segment.versions, segment.leases)
-    return list(map(Item, *columns))
+    return list(map(Item, *columns, strict=False))

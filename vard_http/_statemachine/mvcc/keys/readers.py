@@ -6,7 +6,7 @@ The module also limits the total memory that these reads hold.
 
 from collections import Counter
 from collections.abc import Callable, Sequence
-from typing import ClassVar, Final, Generic, TypeVar
+from typing import ClassVar, Final
 from weakref import WeakSet
 
 from vard_http._statemachine.mvcc.errors import REVISION_GONE, TOO_MANY_REQUESTS
@@ -21,15 +21,12 @@ _RESERVED_DIVISOR: Final = 8
 """However much one client holds, this fraction of the limit remains for the others."""
 
 
-T = TypeVar("T")
-
-
 class Pause:
     """A long read yields a Pause to let other work run. The plain one is `Pause.SLICE`."""
 
     __slots__ = ()
 
-    SLICE: ClassVar["Pause"]
+    SLICE: ClassVar[Pause]
 
 
 Pause.SLICE = Pause()
@@ -50,7 +47,7 @@ class Fetch(Pause):
         self.kvs: list[bytes] | None = None
 
 
-class Offload(Pause, Generic[T]):
+class Offload[T](Pause):
     """Works like Fetch for any `read` of rows, which must not use the key index."""
 
     __slots__ = ("_read", "_results")
@@ -73,9 +70,9 @@ class Reader:
     def __init__(
         self,
         revision: int,
-        open_readers: "WeakSet[Reader]",
+        open_readers: WeakSet[Reader],
         max_bytes: int,
-        readers: "Readers | None" = None,
+        readers: Readers | None = None,
     ) -> None:
         self._readers = readers
         self.client = ""
@@ -148,7 +145,7 @@ class Readers:
         reserved = self.max_memory_bytes // _RESERVED_DIVISOR
         return not self.has_shares or client == heaviest or held.total() - size > reserved
 
-    def configure_like(self, other: "Readers") -> None:
+    def configure_like(self, other: Readers) -> None:
         self.max_memory_bytes = other.max_memory_bytes
         self.has_shares = other.has_shares
         self.on_share_reached = other.on_share_reached

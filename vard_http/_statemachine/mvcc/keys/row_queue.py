@@ -59,10 +59,10 @@ class RowQueue:
         return len(self.stamps)
 
     def __iter__(self) -> Iterator[ObsoleteRow]:
-        return map(obsolete_row, self.items, self.stamps)
+        return map(obsolete_row, self.items, self.stamps, strict=True)
 
     def __reversed__(self) -> Iterator[ObsoleteRow]:
-        return map(obsolete_row, reversed(self.items), reversed(self.stamps))
+        return map(obsolete_row, reversed(self.items), reversed(self.stamps), strict=True)
 
     def copy(self) -> Self:
         other = type(self)()
@@ -78,7 +78,7 @@ class RowQueue:
         self.items.extendleft([row.item for row in reversed(rows)])
         self.stamps.extendleft([row.stamp for row in reversed(rows)])
 
-    def take_all(self, other: "RowQueue") -> None:
+    def take_all(self, other: RowQueue) -> None:
         """Moves the rows of `other` to the end of this queue, without holding any twice."""
         while other.stamps:
             self.items.append(other.items.popleft())

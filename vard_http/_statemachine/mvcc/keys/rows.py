@@ -79,7 +79,7 @@ class StoredRows(msgspec.Struct, array_like=True, gc=False):
     rows: list[StoredRow]
     values: dict[int, bytes]
 
-    def only(self, rows: list[StoredRow]) -> "StoredRows":
+    def only(self, rows: list[StoredRow]) -> StoredRows:
         """Returns a subset of the rows, without the values of the others."""
         if len(rows) == len(self.rows):
             return self

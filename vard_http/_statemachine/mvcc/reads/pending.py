@@ -15,7 +15,7 @@ history (stamps.py).
 
 from collections.abc import Callable, Iterator
 from itertools import islice
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 from vard_http._protobuf import messages as pb
 from vard_http._protobuf.protobuf import Message, decode
@@ -41,8 +41,6 @@ _RANGES_PER_SLICE: Final = 2
 
 MAX_IMMEDIATE_BYTES: Final = 4 << 10
 """A response takes this many bytes of single keys straight from memory. Deferring costs more."""
-
-M = TypeVar("M", bound=Message)
 
 
 class UncachedKey(Fetch):
@@ -98,7 +96,7 @@ class PendingResponse:
     _reader: Reader
     """`open` sets this."""
 
-    prepare: "Callable[[PendingResponse], Iterator[None]] | None" = None
+    prepare: Callable[[PendingResponse], Iterator[None]] | None = None
     """A read-only Txn sets this, to evaluate its comparisons and add its ranges in slices."""
 
     def __init__(self, revisions: Revisions, revision: int, operations: int = 0) -> None:
@@ -181,7 +179,7 @@ class PendingResponse:
                 self._preloads[deferred] = self._last_preload
             self._last_preload += deferred.stamps
 
-    def wrap(self, message: M) -> "M | PendingResponse":
+    def wrap[M: Message](self, message: M) -> M | PendingResponse:
         """Sets the whole response. Returns `message` if nothing is left to read, or else self."""
         self.message = message
         return self if self._ranges or self._fields or self.is_large_txn else message

@@ -5,7 +5,7 @@ out, and is committed after all, cannot be applied twice.
 """
 
 from itertools import pairwise
-from typing import Annotated, Final, TypeAlias
+from typing import Annotated, Final
 
 import msgspec
 
@@ -19,9 +19,9 @@ KIND_STANDBY: Final = "standby 0.8.0"
 KIND_STANDBY_STATE: Final = "standby state 0.9.0"
 """A `SetState` whose state may have the fields that KIND_STANDBY lacks."""
 
-_Count: TypeAlias = Annotated[int, msgspec.Meta(ge=0, le=(1 << 63) - 1)]
-_Int64: TypeAlias = Annotated[int, msgspec.Meta(ge=-(1 << 63), le=(1 << 63) - 1)]
-_Ttl: TypeAlias = Annotated[int, msgspec.Meta(ge=0, le=MAX_TTL_SECONDS)]
+type _Count = Annotated[int, msgspec.Meta(ge=0, le=(1 << 63) - 1)]
+type _Int64 = Annotated[int, msgspec.Meta(ge=-(1 << 63), le=(1 << 63) - 1)]
+type _Ttl = Annotated[int, msgspec.Meta(ge=0, le=MAX_TTL_SECONDS)]
 
 
 class Change(msgspec.Struct, gc=False, omit_defaults=True):
@@ -123,7 +123,7 @@ class Promote(msgspec.Struct, tag="promote"):
     bump_to: _Count = 0
 
 
-Command: TypeAlias = (
+type Command = (
     Append | Stage | Commit | Discard | Compact | SetLeases | SetAccounts | SetState | Promote
 )
 

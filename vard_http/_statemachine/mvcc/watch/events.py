@@ -8,7 +8,7 @@ A row is the stored form of one change of one v3 key (rows.py).
 """
 
 from collections.abc import Generator, Iterator
-from typing import Final, Generic, Protocol, TypeVar
+from typing import Final, Protocol
 
 from vard_http._protobuf.messages import EventType
 from vard_http._protobuf.protobuf import varint
@@ -92,9 +92,6 @@ class EventFilter(Protocol):
         """Returns whether a change passes the watcher's range and filters, at any revision."""
 
 
-W = TypeVar("W", bound=EventFilter)
-
-
 class DeferredEvents(Deferred):
     """Stands in for one watcher's events among consecutive rows of one revision."""
 
@@ -133,10 +130,10 @@ class DeferredEvents(Deferred):
         stamps = [stamp for stamp in previous if not is_deletion(stamp)]
         kvs = yield from read_all(revisions, reader, stamps)
         kv_of = dict(zip(stamps, kvs, strict=True))
-        return [*map(encode_event, rows, map(kv_of.get, previous))]
+        return [*map(encode_event, rows, map(kv_of.get, previous), strict=False)]
 
 
-class LargeRevision(Generic[W]):
+class LargeRevision[W: EventFilter]:
     """Measures, one slice at a time, the responses that watchers get for one large revision."""
 
     def __init__(self, revisions: Revisions, watchers: WatcherIndex[W], first: Row) -> None:

@@ -86,21 +86,21 @@ class EventSink(Protocol):
     awaits_progress: bool
     """True while a progress request is outstanding."""
 
-    def deliver(self, watchers: "list[RangeWatcher]", revision: int, events: list[bytes]) -> None:
+    def deliver(self, watchers: list[RangeWatcher], revision: int, events: list[bytes]) -> None:
         """Sends the same encoded events to several watchers of the stream."""
 
-    def can_join(self, watchers: "list[RangeWatcher]", responses: SharedResponses) -> bool:
+    def can_join(self, watchers: list[RangeWatcher], responses: SharedResponses) -> bool:
         """Returns whether `deliver_joined` may be called."""
 
-    def deliver_joined(self, watchers: "list[RangeWatcher]", responses: SharedResponses) -> None:
+    def deliver_joined(self, watchers: list[RangeWatcher], responses: SharedResponses) -> None:
         """Works like `deliver` for each of the responses, but in one write."""
 
     def deliver_large(
-        self, watcher: "RangeWatcher", revision: int, responses: list[DeferredEvents]
+        self, watcher: RangeWatcher, revision: int, responses: list[DeferredEvents]
     ) -> None:
         """Sends the events of a revision that is too large to hold in memory."""
 
-    def compacted(self, watcher: "RangeWatcher", revision: int) -> None:
+    def compacted(self, watcher: RangeWatcher, revision: int) -> None:
         """Cancels a watcher whose next events have been compacted."""
 
     def send_progress_if_synced(self) -> None:

@@ -1,11 +1,9 @@
 """Finds the watchers of a changed key without testing every watcher."""
 
 from collections.abc import Iterator
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 from vard_http._statemachine.mvcc.keys.key_index import KeyRange, bounds
-
-W = TypeVar("W")
 
 _MAX_COMMON_PREFIX_BYTES: Final = 256
 """Finding a common prefix takes a step for each byte."""
@@ -33,7 +31,7 @@ def _prefix_of(key: bytes, range_end: bytes) -> bytes:
     return first[:length]
 
 
-class WatcherIndex(Generic[W]):
+class WatcherIndex[W]:
     """Indexes watchers by the key range that they watch (v3 contract 3.2).
 
     Most watchers watch one key or one prefix. They are found by looking up the changed key, and its

@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Container, Sequence
 from http import HTTPStatus
-from typing import Final, Literal, TypeVar
+from typing import Final, Literal
 
 from vard_http._util.escapes import one_line
 from vard_http._util.shell import shell_word
@@ -13,8 +13,6 @@ from vard_http.client import ApiError, Response, Role, accounts
 from vard_http.client._tree import path_of, text_of
 from vard_http.client.model import raise_for_status
 from vard_http.client.requests import Call
-
-T = TypeVar("T")
 
 _GUEST: Final = "guest"
 _ALL_KEYS: Final = "/*"
@@ -99,7 +97,7 @@ class V2Accounts(Accounts):
     def remove_role(self, name: str) -> None:
         self._call_about("role", name, accounts.remove_role(name))
 
-    def _call_about(self, kind: Literal["user", "role"], name: str, call: Call[T]) -> T:
+    def _call_about[T](self, kind: Literal["user", "role"], name: str, call: Call[T]) -> T:
         """Adds a hint to the error for a user or role that only v3 has."""
         try:
             return self._session.admin_call(call)

@@ -1,7 +1,7 @@
 """`Accounts` with the v3 API, whose permissions are ranges of keys."""
 
 from collections.abc import Sequence
-from typing import Final, TypeVar
+from typing import Final
 
 from vard_http._util.formatting import printable_path
 from vard_http._vardctl.apis.accounts import Accounts, Grant
@@ -12,8 +12,6 @@ from vard_http.client import Role, v3
 from vard_http.client.requests import Call, raw
 from vard_http.client.v3 import accounts
 from vard_http.client.v3.accounts import Permission
-
-T = TypeVar("T")
 
 _ROOT: Final = "root"
 """The user of this name must exist, and the role of this name allows everything."""
@@ -143,7 +141,7 @@ class V3Accounts(Accounts):
             self._call(accounts.revoke_permission(role, after.key, after.range_end))
         return True
 
-    def _call(self, call: Call[T]) -> T:
+    def _call[T](self, call: Call[T]) -> T:
         """Sends a call. As in v2, a rejection has the exit status 1."""
         try:
             return self._session.v3.call(call)

@@ -298,7 +298,7 @@ class V3Keyspace(Keyspace):
             yield granted
         except OutcomeUnknown:
             raise  # the key may be attached to the lease
-        except (ClientError, CommandError):
+        except ClientError, CommandError:
             with suppress(ClientError):
                 self._client.revoke(granted)
             raise

@@ -27,7 +27,7 @@ class KeyRange(NamedTuple):
     end: bytes = b""
 
     @classmethod
-    def of_prefix(cls, prefix: bytes) -> "KeyRange":
+    def of_prefix(cls, prefix: bytes) -> KeyRange:
         """Returns the range of the keys that begin with `prefix`."""
         return cls(prefix or _SMALLEST_KEY, prefix_range_end(prefix))
 

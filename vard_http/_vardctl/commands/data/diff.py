@@ -153,7 +153,7 @@ def read_past(keyspace: Keyspace, key: str, when: str | Moment, scope: Scope = S
         reject_future(moment, None)
         past = keyspace.past(key, moment, scope)
         reject_future(moment, past.latest_revision)
-    except (ApiError, CommandError):
+    except ApiError, CommandError:
         print_hint(keyspace.history_hint(key, moment).lstrip())
         raise
     if not (past.keys or past.directories):

@@ -58,7 +58,7 @@ def find(session: Session, text: str, under: str, quorum: bool) -> int:
                 if needle in key.lower() or needle in value.lower():
                     matches += 1
                     _print_match(session, keyspace.name, key, value, text)
-        except (KeyNotFound, V3Missing):
+        except KeyNotFound, V3Missing:
             continue
         except ClientError as error:
             failures.append(error)

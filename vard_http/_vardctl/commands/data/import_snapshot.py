@@ -71,7 +71,7 @@ def import_snapshot(session: Session, snap: str, hidden: Sequence[str], clients:
 
 def _read_snapshot(
     file: Path, hidden: Sequence[str]
-) -> "tuple[list[MigratedDirectory], list[MigratedKey]]":
+) -> tuple[list[MigratedDirectory], list[MigratedKey]]:
     from vard_http._backup import TransferError
     from vard_http._backup.etcd import migration  # imports the whole server
 
@@ -86,7 +86,7 @@ def _read_snapshot(
     return directories, [node for node in nodes if isinstance(node, migration.MigratedKey)]
 
 
-def _copy_directory(client: Client, directory: "MigratedDirectory") -> None:
+def _copy_directory(client: Client, directory: MigratedDirectory) -> None:
     ttl = _extended_ttl(directory.path, directory.ttl)
     with _command_errors():
         try:
@@ -95,7 +95,7 @@ def _copy_directory(client: Client, directory: "MigratedDirectory") -> None:
             client.make_directory(directory.path, ttl=ttl, prev_exist=True)
 
 
-def _copy_key(client: Client, key: "MigratedKey") -> None:
+def _copy_key(client: Client, key: MigratedKey) -> None:
     echo_error(f"copying key: {one_line(key.path)}")
     with _command_errors():
         client.set(key.path, key.value, ttl=_extended_ttl(key.path, key.ttl))
@@ -108,7 +108,7 @@ def _extended_ttl(path: str, ttl: int | None) -> int | None:
     return _MIN_TTL_SECONDS
 
 
-def _keep_order_of_queues(client: Client, keys: "Sequence[MigratedKey]") -> None:
+def _keep_order_of_queues(client: Client, keys: Sequence[MigratedKey]) -> None:
     """Makes new in-order keys sort after the imported ones, or raises CommandError."""
     from vard_http._api.v2_gateway.layout import in_order_number
     from vard_http._migration.queues import raise_next_name

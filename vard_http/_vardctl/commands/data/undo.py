@@ -323,7 +323,7 @@ def _apply(
                 else:
                     problems[write.key] = _problem_of_one_key(error)
                 advance()
-    except (ClientError, CommandError, KeyboardInterrupt):
+    except ClientError, CommandError, KeyboardInterrupt:
         echo_error(
             f"Stopped after {restored} of {pluralize(total, 'key', 'keys')}."
             f" To continue, undo {argument}"
@@ -345,7 +345,7 @@ def _create_directories(session: Session, plan: UndoPlan) -> None:
     for key, ttl in plan.directories.items():
         try:
             session.client.make_directory(text_of(key), ttl=ttl, prev_exist=False)
-        except (NodeExists, NotDirectory):
+        except NodeExists, NotDirectory:
             echo_error(f"{printable_path(key)}/: something else is in its place, nothing written")
             failed += 1
     if failed:

@@ -126,7 +126,7 @@ def plan_v2(
     hidden = hidden_roots(node.path for node in nodes)
     try:
         subtree = read_subtree(session.client, root, hidden=hidden)
-    except (KeyNotFound, NotDirectory):
+    except KeyNotFound, NotDirectory:
         subtree = Subtree({}, 0)
     tree = subtree.tree
     if root != b"/" and not (nodes or tree):

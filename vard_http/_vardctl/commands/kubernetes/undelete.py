@@ -340,7 +340,7 @@ def _apply(client: v3.Client, prefix: bytes, shown: Plan, make_plan: Callable[[]
                 write(client, prefix, plan.puts)
                 return
             wait_for_controllers()
-    except (ClientError, KeyboardInterrupt):
+    except ClientError, KeyboardInterrupt:
         echo_error("Only a part may be restored: run this again for the rest")
         raise
     reason = "the cluster has changed since the plan was shown: run this again for what is left"

@@ -131,6 +131,6 @@ def _table_lines(report: Mapping[str, Any]) -> list[str]:
         rows.append([kind, *counts, *latencies])
     kind_width, *number_widths = column_widths(rows)
     return [
-        "  ".join([kind.ljust(kind_width), *map(str.rjust, numbers, number_widths)])
+        "  ".join([kind.ljust(kind_width), *map(str.rjust, numbers, number_widths, strict=False)])
         for kind, *numbers in rows
     ]

@@ -113,7 +113,7 @@ def _v2_if_it_has_keys(session: Session, query: UsageQuery) -> V2Usage | None:
     try:
         # A backup would also have all of v3, which may be far larger.
         usage = measure(session.client, query, "listing")
-    except (KeyNotFound, NotDirectory):
+    except KeyNotFound, NotDirectory:
         return None
     except ClientError as error:
         if not is_v2_disabled(error):

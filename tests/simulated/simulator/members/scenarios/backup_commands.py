@@ -33,7 +33,7 @@ _TWO_HOURS_NS = 7200 * 10**9
 def _require_refusal(command, *arguments):
     try:
         status = run_command(command, *arguments)
-    except (TransferError, StorageError, OSError, click.UsageError):
+    except TransferError, StorageError, OSError, click.UsageError:
         return
     require(status, "restores_are_exact", f"{command} has accepted {arguments}")
 

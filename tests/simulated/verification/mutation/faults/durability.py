@@ -1,7 +1,5 @@
 """Mutants that break the order of writes and messages, or the recovery after a restart."""
 
-from __future__ import annotations
-
 import pytest
 
 from vard_http.raft import Entry, Raft, Ready, replication

@@ -1,7 +1,5 @@
 """Injects a bug by editing the source of one function, so that a mutant need not copy the rest."""
 
-from __future__ import annotations
-
 import inspect
 import textwrap
 from collections.abc import Callable

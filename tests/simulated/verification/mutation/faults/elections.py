@@ -1,7 +1,5 @@
 """Mutants that break voting and terms."""
 
-from __future__ import annotations
-
 import pytest
 
 from vard_http.raft import (

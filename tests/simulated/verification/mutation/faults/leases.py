@@ -1,7 +1,5 @@
 """Mutants that make the lessor decide without a quorum, outside its term, or on stale state."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.simulated.verification.mutation.faults.editing import edit

@@ -1,7 +1,5 @@
 """Mutants in the layers above the Raft core, which the simulation of real members finds."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator, Sequence
 from typing import Any

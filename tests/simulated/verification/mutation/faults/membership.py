@@ -1,7 +1,5 @@
 """Mutants that break membership changes, learners and leadership transfer."""
 
-from __future__ import annotations
-
 import pytest
 
 from vard_http.raft import NOBODY, Configuration, Raft, core, dispatch, membership, replication

@@ -1,7 +1,5 @@
 """Mutants that break the replica: the order of the Ready cycle and the responses to clients."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator, Sequence
 

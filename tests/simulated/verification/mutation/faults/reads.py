@@ -1,7 +1,5 @@
 """Mutants that break linearizable reads."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.simulated.verification.mutation.faults.editing import edit

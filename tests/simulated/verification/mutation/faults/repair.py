@@ -1,7 +1,5 @@
 """Mutants of membership changes and self-repair."""
 
-from __future__ import annotations
-
 import pytest
 
 from vard_http._rejoin.detection import LossDetector

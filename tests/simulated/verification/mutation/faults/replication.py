@@ -1,7 +1,5 @@
 """Mutants that break the replication, commitment and application of entries."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 import pytest

@@ -1,7 +1,5 @@
 """Mutants that break snapshots and compaction in the Raft core."""
 
-from __future__ import annotations
-
 import pytest
 
 from vard_http.raft import InstallSnapshot, Raft, SnapshotMeta, core, snapshots

@@ -1,7 +1,5 @@
 """Mutants that break what the storage persists, recovers and verifies."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """Mutants that break the v2 store, its watchers, and the sessions of vard clients."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

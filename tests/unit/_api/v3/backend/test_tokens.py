@@ -1,7 +1,5 @@
 """Which user a simple token or JWT identifies, and when it expires."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 import time

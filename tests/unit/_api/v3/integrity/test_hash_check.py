@@ -1,7 +1,5 @@
 """Checks that the leader raises CORRUPT for exactly the members whose v3 data differ."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Runs replicas with their lessors in one event loop."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from functools import partial

@@ -1,7 +1,5 @@
 """The response order and flow control of the LeaseKeepAlive stream."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.harness.in_process.v3_api import (

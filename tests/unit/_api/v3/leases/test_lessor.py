@@ -3,8 +3,6 @@
 They cover lost leadership, stalls, long applies and permissions.
 """
 
-from __future__ import annotations
-
 import asyncio
 from functools import partial
 

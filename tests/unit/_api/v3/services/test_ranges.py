@@ -1,7 +1,5 @@
 """Tests of single-key Ranges over gRPC, from their confirmation to the response."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 
 import pytest

@@ -1,7 +1,5 @@
 """Checks that snapshots, hashes and backups are consistent despite concurrent writes."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import hashlib

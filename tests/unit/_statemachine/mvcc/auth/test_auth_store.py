@@ -1,7 +1,5 @@
 """What v3 users may do, and that users and roles persist (v3 contract 6)."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.harness.in_process.v3_rows import MemoryRows

@@ -3,8 +3,6 @@
 Work is counted in Python calls, which do not depend on the load of the machine.
 """
 
-from __future__ import annotations
-
 import random
 import sys
 from collections.abc import Callable

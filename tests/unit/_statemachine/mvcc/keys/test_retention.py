@@ -1,7 +1,5 @@
 """The two policies of automatic compaction."""
 
-from __future__ import annotations
-
 from vard_http._statemachine.mvcc.keys.retention import (
     HOUR_SECONDS,
     PeriodicRetention,

@@ -1,7 +1,5 @@
 """Tests that compare the MVCC core with a model that keeps the full state of every revision."""
 
-from __future__ import annotations
-
 import hashlib
 import itertools
 import random

@@ -1,7 +1,5 @@
 """Tests of granting leases, attaching keys, and the leader's tracking of expiry."""
 
-from __future__ import annotations
-
 import pytest
 
 from vard_http._statemachine.mvcc.errors import (

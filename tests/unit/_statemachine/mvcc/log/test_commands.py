@@ -1,7 +1,5 @@
 """Checks that v3 log commands record their client and time, and obey alarms."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.harness.in_process.v3_rows import MemoryRows

@@ -1,7 +1,5 @@
 """Checks that work on many keys is bounded or sliced, so it cannot block a member."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.harness.in_process.v3_outcomes import finished, steps_of

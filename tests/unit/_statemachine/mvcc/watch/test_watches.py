@@ -1,7 +1,5 @@
 """Checks that every v3 watcher gets exactly its events, once and in order."""
 
-from __future__ import annotations
-
 import random
 
 import pytest
