@@ -1,7 +1,10 @@
 # `make help` lists the targets. They install Python packages only into the virtual environment.
 
-# docs/internals/dependencies.md says why this version comes before a newer one.
-PYTHON ?= $(shell command -v python$$(cat .python-version) || echo python3)
+# This version is installed into build/ if it is missing; see docs/internals/dependencies.md.
+WANTED := $(shell cat .python-version)
+PYTHON ?= $(shell python$(WANTED) -V >/dev/null 2>&1 && echo python$(WANTED) \
+    || echo build/python-$(WANTED)/bin/python)
+OWN_PYTHON := $(filter build/python-%,$(PYTHON))
 VENV := .venv
 BIN := $(VENV)/bin
 CONSTRAINTS := constraints.txt
@@ -101,8 +104,12 @@ clean: ## remove everything that these targets made, except data
 	    .cache .mypy_cache .ruff_cache .pytest_cache .hypothesis .import_linter_cache
 	find . -name __pycache__ -type d -prune -exec rm -rf {} +
 
+.PRECIOUS: build/python-%/bin/python
+build/python-%/bin/python:
+	@$(PROGRAMS) python-$*
+
 # The script leaves an environment alone that this Python has made, so nothing is installed again.
-$(VENV)/pyvenv.cfg: FORCE
+$(VENV)/pyvenv.cfg: FORCE $(OWN_PYTHON)
 	@PYTHON=$(PYTHON) $(PROGRAMS) venv
 FORCE:
 

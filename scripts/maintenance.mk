@@ -26,7 +26,7 @@ screenshots: system-deps ## regenerate docs/images
 	@$(BIN)/python -m scripts.ui_walkthroughs
 	@$(BIN)/python -m scripts.terminal_images
 
-upgrade: ## write the newest versions of all dependencies to constraints.txt
+upgrade: $(OWN_PYTHON) ## write the newest versions of all dependencies to constraints.txt
 	@$(PYTHON) -m venv --clear build/upgrade
 	@build/upgrade/bin/pip install -q --upgrade pip
 	@build/upgrade/bin/pip install -q -e '.[dev,loadtest]'
@@ -36,13 +36,13 @@ seaweedfs helm:
 	@$(PROGRAMS) $@ || test -z "$(CI)"
 
 # $(call on_pythons,VERSIONS,TARGETS): make TARGETS with each of these Pythons from conda-forge.
-on_pythons = for version in $(1); do $(PROGRAMS) python-$$version \
-    && $(MAKE) $(2) PYTHONS= PYTHON=build/python-$$version/bin/python VENV=.venv-$$version || exit; done
+on_pythons = for version in $(1); do \
+    $(MAKE) $(2) PYTHONS= PYTHON=build/python-$$version/bin/python VENV=.venv-$$version || exit; done
 
-test-pythons: ## run lint, test and test-ci on Python 3.15 (needs micromamba and Rust)
+test-pythons: ## run lint, test and test-ci on Python 3.15 (on Debian 12, orjson then needs Rust)
 	@$(call on_pythons,$(or $(PYTHONS),3.15),lint test test-ci)
 
-test-lowest: ## run `make test` with the lowest declared version of each dependency
+test-lowest: $(OWN_PYTHON) ## run `make test` with the lowest declared version of each dependency
 	@mkdir -p build
 	@$(PYTHON) -m scripts.lowest_versions >build/lowest-versions.txt
 	@$(MAKE) test VENV=.venv-lowest CONSTRAINTS=build/lowest-versions.txt

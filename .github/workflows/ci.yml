@@ -13,14 +13,10 @@ jobs:
   test:
     runs-on: ubuntu-latest
     timeout-minutes: 120  # for a tag, which runs all tests
-    strategy:
-      fail-fast: false
-      matrix:
-        python: ["3.11", "3.14"]  # the oldest and the newest in pyproject.toml
     container:
       # The tests compare with Debian 12's etcd. They also mount file systems, create namespaces
       # and listen on ::1, and fail where they cannot.
-      image: python:${{ matrix.python }}-bookworm
+      image: python:3.14-bookworm
       options: --init --privileged --shm-size 1g --sysctl net.ipv6.conf.all.disable_ipv6=0
     steps:
       - uses: actions/checkout@v5
@@ -45,7 +41,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-python@v6
         with:
-          python-version: "3.14"
+          python-version-file: .python-version
       - run: python -m venv .venv
       - run: .venv/bin/pip install -c constraints.txt -e . hypothesis pytest-asyncio pytest-timeout trustme
       - run: .venv/bin/pytest tests/release/portability/on_macos.py
@@ -61,7 +57,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-python@v6
         with:
-          python-version: "3.11"
+          python-version-file: .python-version
       - run: make check-release TAG="$GITHUB_REF_NAME"
       - run: make dist
       - run: make images

@@ -14,13 +14,9 @@ jobs:
   test-all:
     runs-on: ubuntu-latest
     timeout-minutes: 120
-    strategy:
-      fail-fast: false
-      matrix:
-        python: ["3.11", "3.14"]
     container:
       # ci.yml explains the image and its options.
-      image: python:${{ matrix.python }}-bookworm
+      image: python:3.14-bookworm
       options: --init --privileged --shm-size 1g --sysctl net.ipv6.conf.all.disable_ipv6=0
     steps:
       - uses: actions/checkout@v5
@@ -53,7 +49,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-python@v6
         with:
-          python-version: "3.11"
+          python-version-file: .python-version
       - run: make simulate FLAGS="$SIMULATE --no-shrink"
         env:
           SIMULATE: ${{ matrix.flags }}
@@ -74,7 +70,7 @@ jobs:
           - target: kubernetes
             flags: --soak 60
     container:
-      image: python:3.11-bookworm
+      image: python:3.14-bookworm
       options: --init --privileged --shm-size 1g
     steps:
       - uses: actions/checkout@v5

@@ -32,8 +32,6 @@ MAIN_ROWS: Final = "kubernetes,big,rows,apps,fan-out,flood-puts,large,v2-cluster
 
 FAST_DISK_ROWS: Final = "kubernetes,rows,apps,v2-cluster"
 
-PYTHONS: Final = ("3.15",)
-
 MANUAL: Final = ("docs", "*.md")
 FOLLOWED_PAGES: Final = ("guides/hand-back.md", "guides/helm.md")
 """The Kubernetes scenarios run commands from these pages."""
@@ -68,9 +66,8 @@ def _tests_except(*imported: str) -> tuple[str, ...]:
     return (*NOT_RUN, *(path for path in HARNESSES if path not in imported))
 
 
-def _missing_for_python(version: str) -> str | None:
-    is_installed = (ROOT / "build" / f"python-{version}").exists()
-    return None if is_installed or shutil.which("micromamba") else "micromamba"
+def _missing_for_newest_python() -> str | None:
+    return None if shutil.which("cargo") else "Rust, to compile orjson"
 
 
 def _missing_for_bare_root() -> str | None:
@@ -225,13 +222,7 @@ STEPS: Final = (
     Step("benchmarks", _benchmark_parts(), (*MANUAL, CHART, *NOT_RUN, *HARNESSES)),
     Step("changelog", [Part(f"make check-release TAG=v{__version__}")]),
     Step("tests", [Part("make test-all CI=1")]),
-    Step(
-        "pythons",
-        [
-            Part(f"make test-pythons PYTHONS={version}", partial(_missing_for_python, version))
-            for version in PYTHONS
-        ],
-    ),
+    Step("pythons", [Part("make test-pythons", _missing_for_newest_python)]),
     Step("lowest", [Part("make test-lowest")]),
     Step("bare", [Part(".ci/bare", _missing_for_bare_root)]),
 )

@@ -1,8 +1,9 @@
-"""Builds images like the Dockerfile's, on Debian's Python, for `ctr images import`."""
+"""Builds images like the Dockerfile's, on conda-forge's Python, for `ctr images import`."""
 
 import compileall
 import hashlib
 import json
+import os
 import platform
 import shutil
 import subprocess
@@ -21,8 +22,9 @@ CACHE = ROOT / "build/node"
 PAUSE = "localhost/pause:1"
 """It also has a shell."""
 
-_PYTHON = "3.11"
-_PACKAGES = f"usr/local/lib/python{_PYTHON}/dist-packages"
+_PYTHON = (ROOT / ".python-version").read_text().strip()
+_PREFIX = f"opt/python-{_PYTHON}"
+_PACKAGES = f"{_PREFIX}/lib/python{_PYTHON}/site-packages"
 _ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64"}
 
 
@@ -33,11 +35,13 @@ def build(archive):
         content = work / "content"
         content.mkdir()
         debian = _add_layer(content, _debian())
+        python = _add_layer(content, _python(work))
         dependencies = _add_layer(content, _dependencies(work))
         manifest = [_add_image(content, PAUSE, [debian], ["catatonit", "-P"])]
         sources = {LAST_RELEASE: unpack(LAST_RELEASE, work), __version__: ROOT}
         for version, source in sources.items():
-            layers = [debian, dependencies, _add_layer(content, _server(source, work / version))]
+            server = _add_layer(content, _server(source, work / version))
+            layers = [debian, python, dependencies, server]
             name = f"localhost/vard-http:{version}"
             manifest.append(_add_image(content, name, layers, ["vard-http"]))
         (content / "manifest.json").write_text(json.dumps(manifest))
@@ -49,15 +53,27 @@ def _debian():
     if not layer.exists():
         partial = CACHE / "partial.tar"
         # Without libstdc++, crc32c falls back to Python.
-        packages = ("--variant=essential", "--include=python3,libstdc++6,catatonit")
+        packages = ("--variant=essential", "--include=libstdc++6,catatonit")
         subprocess.run(["mmdebstrap", "--quiet", *packages, "bookworm", partial], check=True)
+        partial.rename(layer)
+    return layer
+
+
+def _python(work):
+    layer = CACHE / f"python-{_PYTHON}.tar"
+    if not layer.exists():
+        command = ("scripts/install-programs", f"python-{_PYTHON}")
+        subprocess.run(command, cwd=ROOT, env={**os.environ, "PYTHONS_DIR": work}, check=True)
+        partial = CACHE / "partial.tar"
+        with tarfile.open(partial, "w") as tar:
+            tar.add(work / f"python-{_PYTHON}", _PREFIX)
         partial.rename(layer)
     return layer
 
 
 def _dependencies(work):
     constraints = ROOT / "constraints.txt"
-    layer = CACHE / f"dependencies-{_digest(constraints)}.tar"
+    layer = CACHE / f"dependencies-{_PYTHON}-{_digest(constraints)}.tar"
     if not layer.exists():
         root = work / "dependencies"
         command = (
@@ -76,7 +92,9 @@ def _server(source, root):
     programs = root / "usr/local/bin"
     programs.mkdir()
     shutil.copy(ROOT / "config/etcd.sh", programs / "etcd")
-    (programs / "vard-http").write_text('#!/bin/sh\nexec python3 -m vard_http "$@"\n')
+    (programs / "vard-http").write_text(
+        f'#!/bin/sh\nexec /{_PREFIX}/bin/python -m vard_http "$@"\n'
+    )
     for program in programs.iterdir():
         program.chmod(0o755)
     return _pack(root, root.with_name(f"{root.name}.tar"))
