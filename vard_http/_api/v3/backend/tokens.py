@@ -122,11 +122,10 @@ class JwtTokens:
             raise ValueError("invalid auth signature method")
         private = _read_key_file(options.get("priv-key"))
         public = _read_key_file(options.get("pub-key"))
+        bind = jwt.Key.from_secret if family == "HS" else jwt.Key.load
         try:
-            self._private, self._public = _KEY_LOADERS[family](self._method, private, public)
-            # A key that does not fit the method should fail now, not at the first login.
-            for key in filter(None, (self._private, self._public)):
-                jwt.get_algorithm_by_name(self._method).prepare_key(key)
+            keys = _KEY_LOADERS[family](self._method, private, public)
+            self._private, self._public = (key and bind(key, self._method) for key in keys)
         except (jwt.InvalidKeyError, TypeError, ValueError) as error:
             raise ConfigError(f"auth: the key for {self._method} cannot be used: {error}") from None
         if self._public is None:
