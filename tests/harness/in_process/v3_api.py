@@ -45,6 +45,7 @@ class FakeMember(V3Backend):
         self.protection = Protection(Store(), self.applier)
         self._loop = asyncio.get_running_loop()
         self.shares = SharePolicy()
+        self.memory = MemoryBudget(shares=self.shares)
         self.slices = SliceScheduler(self.read_rows, time.monotonic, self.offload)
         self._index = 0
 
