@@ -142,27 +142,28 @@ class AuthService(RpcService):
         is_empty = request.perm is not None and _covers_no_key(request.perm)
         if is_empty and self._claim.rejects_empty_permission_range:
             raise INVALID_MANAGEMENT.error()
-        # A client that leaves must not interrupt a replacement.
-        return await asyncio.shield(self._grant(call, request))
+        response = await call_locally(call, self._executor.propose, request)
+        assert request.perm is not None  # The store has accepted it.
+        if self._executor.local_store.auth.grants_more_than(request.name, request.perm):
+            # A client that leaves must not interrupt this.
+            return await asyncio.shield(self._replace_permission(call, request))
+        return response
 
-    async def _grant(self, call: Call, request: pb.AuthRoleGrantPermissionRequest) -> Any:
-        """Grants a permission, so that the role has no further rights on exactly that range.
+    async def _replace_permission(
+        self, call: Call, request: pb.AuthRoleGrantPermissionRequest
+    ) -> Any:
+        """Leaves the role no further rights on exactly the range of a granted permission.
 
         As in etcd, the store may keep the old permission beside the new one. Changing that would
         make releases apply an entry differently, so the range is revoked and granted again.
         """
-        propose = self._executor.propose
-        response = await call_locally(call, propose, request)
-        new = request.perm
-        assert new is not None  # The store has accepted it.
-        if self._executor.local_store.auth.grants_more_than(request.name, new):
-            revocation = pb.AuthRoleRevokePermissionRequest(
-                role=request.name, key=new.key, range_end=new.range_end
-            )
-            # Each change of the accounts invalidates the client's JWT.
-            await as_same_user(call).run(propose, revocation)
-            response = await as_same_user(call).run(propose, request)
-        return response
+        assert request.perm is not None
+        revocation = pb.AuthRoleRevokePermissionRequest(
+            role=request.name, key=request.perm.key, range_end=request.perm.range_end
+        )
+        # Each change of the accounts invalidates the client's JWT.
+        await as_same_user(call).run(self._executor.propose, revocation)
+        return await as_same_user(call).run(self._executor.propose, request)
 
     @Rpc("UserAdd", pb.AuthUserAddRequest, "auth/user/add", Allow.PER_REQUEST)
     @Rpc(
