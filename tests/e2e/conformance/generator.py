@@ -286,7 +286,7 @@ class Generator:
     def _expect(self, category: str) -> Step:
         body = b"value=" + words.percent_encoded(self.choose.value())
         headers = {"Content-Type": FORM, "Expect": "100-continue", "Content-Length": str(len(body))}
-        method = self.random.choice(("PUT", "PUT", "POST", "PATCH", "DELETE"))
+        method = self.random.choice(("PUT", "PUT", "POST", "PATCH", "GET"))
         head = request_bytes(method, self._plain_target(), headers, b"")
         return ExpectContinue(category, head, body, method)
 

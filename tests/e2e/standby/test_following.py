@@ -193,7 +193,7 @@ def test_backups_and_rejoining_work_across_a_reseed(etcd, tmp_path, monkeypatch)
         await_equal(etcd, *standby)
         wait_until_shipped(standby.leader.endpoint)
     assert restored(place, "--to-revision", before)["keys"].keys() == {"deleted"}
-    run("restore", place, "--data-dir", tmp_path / "restored")
+    run("restore", place, "--data-dir", tmp_path / "restored", "--bump-revision=0")
     with Server(data_dir=tmp_path / "restored") as ordinary, client(ordinary) as writer:
         assert content(ordinary) == content(etcd)
         writer.put("k", "v")

@@ -48,7 +48,7 @@ def server() -> Iterator[Server]:
         "ls /app",
         "tree /app",
         "find title",
-        "dump /app",
+        "dump --source listing /app",
         "history /app/v",
         "-o json history /app/v",
         "diff /app@{first}",

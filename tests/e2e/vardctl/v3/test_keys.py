@@ -44,7 +44,7 @@ def test_a_miss_in_v2_says_that_v3_has_the_key(vardctl, client, command):
 
 def test_an_empty_v2_says_that_v3_has_keys(vardctl, server, client):
     client.put("greeting", "hello")
-    assert vardctl("dump --v2").err.endswith("\nv3 has keys: use --v3\n")
+    assert vardctl("dump --v2 --source listing").err.endswith("\nv3 has keys: use --v3\n")
     assert vardctl("ls") == RunResult(
         0, "", "There are no keys here in v2\nv3 has keys: use --v3\n"
     )
@@ -106,7 +106,7 @@ def test_json_has_the_lease_and_encodes_binary_values(vardctl, client):
 
 @pytest.mark.usefixtures("app")
 def test_slashes_are_listed_as_directories_across_pages(vardctl, monkeypatch):
-    monkeypatch.setattr("vard_http._vardctl.apis.v3.ranges._NAMES_PER_PAGE", 1)
+    monkeypatch.setattr("vard_http._vardctl.apis.v3.ranges._MAX_PAGE_KEYS", 1)
     assert vardctl("ls --v3").out.split() == ["/", "top"]
     assert vardctl("ls --v3 /").out.split() == ["/app", "/app/", "/apple"]
     assert vardctl("ls --v3 /app/").out.split() == ["/app/db/", "/app/name"]

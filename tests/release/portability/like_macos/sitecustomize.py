@@ -22,6 +22,9 @@ LINUX_ONLY = {
 }
 LINUX_ONLY_IN_LIBC = ("prctl", "syscall", "memfd_create", "mallopt")
 
+# On Linux this calls sched_getaffinity.
+os.process_cpu_count = os.cpu_count
+
 real_fcntl, real_fsync, real_stat = fcntl.fcntl, os.fsync, os.stat
 real_symbol = ctypes.CDLL.__getitem__
 
