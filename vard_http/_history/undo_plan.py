@@ -9,18 +9,25 @@ from vard_http._history.v2 import seconds_left
 from vard_http._replica import ServerReplica
 from vard_http._statemachine.key_history import V2
 from vard_http._statemachine.v2 import Directory
-from vard_http._undo.plan import REGISTRY, CurrentKey, Past, Write, lacks_only_kubernetes, plan_undo
+from vard_http._undo.plan import (
+    KUBERNETES_ROOTS,
+    CurrentKey,
+    Past,
+    Write,
+    lacks_only_kubernetes,
+    plan_undo,
+)
 
 
-async def undo_plan(
-    replica: ServerReplica, api: int, past: Past, key: bytes = REGISTRY
-) -> dict[str, Any]:
+async def undo_plan(replica: ServerReplica, api: int, past: Past, key: bytes) -> dict[str, Any]:
     """Returns the body of the response for the `past` of `key`. Raises HistoryUnavailable."""
     if api == V2:
         present = {key: _current_v2_key(replica, key) for key in past.keys}
     else:
         present = await _current_v3_keys(replica, past)
-    if lacks_only_kubernetes(key, past) and not _has_kubernetes_keys(replica, api):
+    if lacks_only_kubernetes(key, past) and not any(
+        _has_keys(replica, api, root) for root in KUBERNETES_ROOTS
+    ):
         past = past._replace(unknown_prefixes=())
     live_leases = {old.lease for old in past.keys.values() if replica.mvcc.leases.get(old.lease)}
     plan = plan_undo(past, present, live_leases)
@@ -35,10 +42,10 @@ async def undo_plan(
     }
 
 
-def _has_kubernetes_keys(replica: ServerReplica, api: int) -> bool:
+def _has_keys(replica: ServerReplica, api: int, root: bytes) -> bool:
     if api == V2:
-        return replica.store.peek(KEYS_PREFIX + REGISTRY.rstrip(b"/")) is not None
-    return replica.mvcc.revisions.count(*key_range(HistoryQuery(REGISTRY, below=True))) > 0
+        return replica.store.peek(KEYS_PREFIX + root.rstrip(b"/")) is not None
+    return replica.mvcc.revisions.count(*key_range(HistoryQuery(root, below=True))) > 0
 
 
 def _current_v2_key(replica: ServerReplica, key: bytes) -> CurrentKey:

@@ -13,6 +13,8 @@ from typing import Final, Protocol
 
 import msgspec
 
+from vard_http._undo.plan import KUBERNETES_ROOTS
+
 # These are the values of `Change.api`.
 V2: Final = 2
 V3: Final = 3
@@ -23,11 +25,11 @@ Its `key` ends with a slash, `since` is the index that created it, and `expires`
 """
 
 DEFAULT_EXCLUDED_PREFIXES: Final = tuple(
-    b"/%b/%b/" % (root, kind)
-    for root in (b"registry", b"kubernetes.io")
+    b"%b%b/" % (root, kind)
+    for root in KUBERNETES_ROOTS
     for kind in (b"secrets", b"events", b"leases", b"masterleases")
 )
-"""Has Kubernetes' Secrets, and what would displace all else. OpenShift uses the second root."""
+"""Has Kubernetes' Secrets, and what would displace all else."""
 
 PERMANENT: Final = -1
 """The `Change.expires` of a value that is known to have had no TTL."""

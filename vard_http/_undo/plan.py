@@ -9,8 +9,8 @@ from enum import StrEnum
 from types import MappingProxyType
 from typing import Final, NamedTuple
 
-REGISTRY: Final = b"/registry/"
-"""Kubernetes stores its objects below this prefix."""
+KUBERNETES_ROOTS: Final = (b"/registry/", b"/kubernetes.io/")
+"""Kubernetes stores its objects below the first prefix, and OpenShift below the second."""
 
 HIDDEN_NAME_START: Final = b"/_"
 """A hidden v2 name begins like this. An unknown prefix that ends with it stands for such keys."""
@@ -69,16 +69,17 @@ def join_pasts(parts: Sequence[Past]) -> Past:
 
 
 def lacks_only_kubernetes(prefix: bytes, past: Past) -> bool:
-    """Returns whether only parts of REGISTRY lack a history, and no change there is recorded.
+    """Returns whether only parts of KUBERNETES_ROOTS lack a history, and have no recorded change.
 
     The default exclusions overlap `/` in every cluster, also in one without Kubernetes. A `prefix`
-    that names REGISTRY itself does not count.
+    that names a root itself does not count.
     """
+    roots = KUBERNETES_ROOTS
     return (
-        len(prefix) < len(REGISTRY.rstrip(b"/"))
+        not (prefix + b"/").startswith(roots)
         and bool(past.unknown_prefixes)
-        and all(each.startswith(REGISTRY) and each != REGISTRY for each in past.unknown_prefixes)
-        and not any(key.startswith(REGISTRY) for key in (*past.keys, *past.expired_keys))
+        and all(each.startswith(roots) and each not in roots for each in past.unknown_prefixes)
+        and not any(key.startswith(roots) for key in (*past.keys, *past.expired_keys))
     )
 
 

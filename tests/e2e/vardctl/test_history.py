@@ -187,10 +187,12 @@ def test_the_history_of_another_cluster_is_rejected(server):
         assert run(other, "get", "--v3", "foreign").out == "1\n"
 
 
+@pytest.mark.ci
+@pytest.mark.parametrize("root", ["/registry", "/kubernetes.io"])
 @pytest.mark.parametrize("api", ["--v2", "--v3"])
-def test_the_default_exclusions_fail_a_restore_of_all_keys_only_if_they_are_in_use(api):
+def test_the_default_exclusions_fail_a_restore_of_all_keys_only_if_they_are_in_use(api, root):
     with start_server("vard") as server, v3.Client(server.endpoint.client_url) as client:
-        for key, status in (("/app", 0), ("/registry/secrets/a", 4)):
+        for key, status in (("/app", 0), (f"{root}/secrets/a", 4)):
             run(server, "put", api, key, "1")
             client.compact(client.put("clock", ""))
             assert run(server, "undo", api, "-y", "/@1").status == status

@@ -10,7 +10,7 @@ import click
 
 from vard_http._backup.locations.times import parse_time
 from vard_http._command_line.json_output import is_only_json, write_json
-from vard_http._undo.plan import HIDDEN_NAME_START, REGISTRY, Past, lacks_only_kubernetes
+from vard_http._undo.plan import HIDDEN_NAME_START, KUBERNETES_ROOTS, Past, lacks_only_kubernetes
 from vard_http._util.formatting import pluralize, printable_path, summarize_paths
 from vard_http._util.terminal import Styled, write
 from vard_http._util.units import NANOSECONDS_PER_SECOND
@@ -37,8 +37,6 @@ from vard_http.client._tree import text_of
 from vard_http.client.requests import raw
 
 _LINE_COLOURS: Final = {"+": "green", "-": "red"}
-
-_REGISTRY: Final = text_of(REGISTRY)
 
 
 class ChangedKey(NamedTuple):
@@ -158,8 +156,8 @@ def read_past(keyspace: Keyspace, key: str, when: str | Moment, scope: Scope = S
         raise
     if not (past.keys or past.directories):
         _explain_no_changes(keyspace, key, moment, past)
-    if lacks_only_kubernetes(raw(key), past) and not _may_have_registry(keyspace):
-        echo_error(f"Parts of {_REGISTRY} have no history (--history-exclude), but it seems unused")
+    if lacks_only_kubernetes(raw(key), past) and not _may_have_kubernetes_keys(keyspace):
+        echo_error("Kubernetes' prefixes lack a history (--history-exclude), but they seem unused")
         return past._replace(unknown_prefixes=())
     return past
 
@@ -193,9 +191,11 @@ def reject_future(moment: Moment, latest_revision: int | None) -> None:
         raise command_error(ExitCode.SERVER_ERROR, reason)
 
 
-def _may_have_registry(keyspace: Keyspace) -> bool:
+def _may_have_kubernetes_keys(keyspace: Keyspace) -> bool:
     try:
-        return _REGISTRY in keyspace.complete(_REGISTRY.rstrip("/"))
+        return any(
+            root in keyspace.complete(root.rstrip("/")) for root in map(text_of, KUBERNETES_ROOTS)
+        )
     except ClientError:  # A standby refuses this read.
         return True
 
