@@ -11,9 +11,10 @@ that peer's connection (see _peer/transport.py). Those replies are subject to th
 that opened the connection, but not to delay or loss.
 
 Loss affects whole frames: TCP would retransmit packets, but Raft must tolerate messages that never
-arrive. The proxy never duplicates or reorders data within a connection. TCP guarantees that, and
-forwarded proposals rely on it. It keeps members from resuming a stream (_peer/stream.py), which
-would undo a loss.
+arrive. The flow control of a bulk connection counts every byte, so there a loss ends the
+connection. The proxy keeps members from resuming its stream (_peer/stream.py), which would undo the
+loss. It never duplicates or reorders data within a connection, because forwarded proposals rely on
+TCP's order.
 """
 
 import asyncio
@@ -175,11 +176,10 @@ class LinkProxy:
         writers = self._writers.setdefault(link, set())
         writers |= {writer, target_writer}
         try:
-            # Flow control could not count dropped frames, and stops within a frame.
-            stream_header = b"" if self._parse_frames else _NEW_STREAM_HEADER
-            target_writer.write(_STREAM_HEADER.sub(stream_header, head))
+            target_writer.write(_STREAM_HEADER.sub(_NEW_STREAM_HEADER, head))
             if self._parse_frames and peer != _NOT_A_PEER:
-                forward = self._copy_frames(link, reader, target_writer)
+                is_bulk = _STREAM_HEADER.search(head) is not None
+                forward = self._copy_frames(link, reader, target_writer, is_bulk=is_bulk)
             else:
                 forward = self._copy_bytes(link, reader, target_writer)
             await _run_until_first_ends(forward, self._copy_bytes(link, target_reader, writer))
@@ -216,20 +216,28 @@ class LinkProxy:
             await writer.drain()
 
     async def _copy_frames(
-        self, link: Link, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
+        self,
+        link: Link,
+        reader: asyncio.StreamReader,
+        writer: asyncio.StreamWriter,
+        *,
+        is_bulk: bool,
     ) -> None:
-        """Copies whole frames, and delays or drops each one as the link's rule requires."""
+        """Copies whole frames, and delays or drops each one as the link's rule requires.
+
+        Flow control can stop within a frame, so on a bulk connection each read counts as one.
+        """
         queue: asyncio.Queue[tuple[float, bytes]] = asyncio.Queue(_MAX_QUEUED_FRAMES)
         now = asyncio.get_running_loop().time
 
         async def receive() -> None:
-            while True:
-                header = await reader.readexactly(_FRAME_HEADER_BYTES)
-                frame = header + await reader.readexactly(int.from_bytes(header))
+            while frame := await (reader.read(_READ_BYTES) if is_bulk else _read_frame(reader)):
                 rule = self._rule(link)
                 self.frames += 1
                 if rule.loss and self._rng.random() < rule.loss:
                     self.lost += 1
+                    if is_bulk:
+                        return
                     continue
                 due = now() + rule.delay + self._rng.random() * rule.jitter
                 await queue.put((due, frame))
@@ -245,6 +253,11 @@ class LinkProxy:
                 await writer.drain()
 
         await _run_until_first_ends(receive(), send())
+
+
+async def _read_frame(reader: asyncio.StreamReader) -> bytes:
+    header = await reader.readexactly(_FRAME_HEADER_BYTES)
+    return header + await reader.readexactly(int.from_bytes(header))
 
 
 async def _run_until_first_ends(*coroutines: Coroutine[None, None, None]) -> None:

@@ -27,10 +27,10 @@ class Network:
         self.received = b""
         self._data_arrived = asyncio.Event()
 
-    async def connect(self):
+    async def connect(self, stream=""):
         reader, writer = await asyncio.open_connection(*self.listeners["n2"].getsockname())
         source_url = "http://{}:{}".format(*self.listeners["n1"].getsockname())
-        writer.write(encode_request(Handshake(1, 1, 2, (source_url,)), "h"))
+        writer.write(encode_request(Handshake(1, 1, 2, (source_url,), stream=stream), "h"))
         return reader, writer
 
     async def deliver(self, writer, text):
@@ -184,6 +184,17 @@ async def test_loss_drops_whole_frames(network):
     arrived = [sent for sent in frames if sent in network.received]
     assert 20 < len(arrived) < 80
     assert b"".join(arrived) in network.received
+
+
+@framed_only
+async def test_a_bulk_connection_keeps_its_flow_control_and_ends_at_a_loss(network):
+    reader, writer = await network.connect(stream="1a")
+    writer.write(frame("unfinished")[:-1])
+    await network.wait_for(b"unfinishe")
+    assert b"X-Vard-Stream: new" in network.received
+    network.proxy.set_rule(LINK, Rule(loss=1))
+    writer.write(b"d")
+    await wait_closed(reader)
 
 
 @framed_only
