@@ -54,7 +54,7 @@ def test_the_opened_member_serves_everything_to_the_certificates_user(browser, t
             expect(keys).to_contain_text("only-for-root")
 
             page.click("#tab-cluster")
-            page.get_by_label(f"Make {other.endpoint.name} the leader").click()
+            page.get_by_label(f"Make leader: {other.endpoint.name}").click()
             page.get_by_role("button", name="Move leader").click()
             expect(page.locator("#notices")).to_contain_text("done")
             assert cluster.leader() is other

@@ -72,7 +72,7 @@ def test_the_leader_can_be_moved(browser: Browser) -> None:
     with running_cluster("vard", 3, ["--election-timeout=5000"]) as cluster:
         to = cluster.followers()[0].endpoint
         with open_page(browser, to.client_url) as page:
-            page.get_by_role("button", name=f"Make {to.name} the leader").click()
+            page.get_by_role("button", name=f"Make leader: {to.name}").click()
             page.get_by_role("button", name="Move leader").click()
             expect(row(page, to.name).locator(".state")).to_have_text("Leader")
         assert cluster.leader().endpoint == to
@@ -137,7 +137,7 @@ def v2_auth(cluster: Cluster) -> Iterator[None]:
 def test_with_auth_on_the_leader_moves_for_root_only(cluster: Cluster, page: Page) -> None:
     expect(page.get_by_role("button", name="Sign in")).to_be_visible()
     to = cluster.followers()[0].endpoint.name
-    page.get_by_role("button", name=f"Make {to} the leader").click()
+    page.get_by_role("button", name=f"Make leader: {to}").click()
     page.get_by_role("button", name="Move leader").click()
     dialog = page.get_by_role("dialog")
     page.get_by_label("Password").fill("wrong")

@@ -306,7 +306,7 @@ def test_v3_events_are_listed_and_link_to_their_keys(cluster: Cluster, page: Pag
 @pytest.mark.usefixtures("v3_auth")
 def test_with_only_v3_auth_its_root_can_move_the_leader(cluster: Cluster, page: Page) -> None:
     to = cluster.followers()[0].endpoint.name
-    page.get_by_role("button", name=f"Make {to} the leader").click()
+    page.get_by_role("button", name=f"Make leader: {to}").click()
     page.get_by_role("button", name="Move leader").click()
     page.get_by_label("Password").fill("secret")
     page.get_by_role("dialog").get_by_role("button", name="Sign in").click()

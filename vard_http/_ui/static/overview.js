@@ -366,7 +366,7 @@ export class Overview {
     setText(row.fsync, alive ? seconds(last?.fsync?.p99) : "–");
     row.lead.hidden = !alive || member.learner || status.role === "Leader" || !leader;
     row.remove.setAttribute("aria-label", `Remove ${member.label}`);
-    row.lead.setAttribute("aria-label", `Make ${member.label} the leader`);
+    row.lead.setAttribute("aria-label", `Make leader: ${member.label}`);
   }
 
   #drawCharts(members) {
