@@ -100,7 +100,7 @@ def test_rejected_and_unanswered_requests_are_no_capacity(tmp_path):
     recording = msgspec.json.decode(path.read_bytes(), type=Recording)
     assert recording.request_ms == []
     assert recording.errors > 2
-    assert recording.first_error == "v3 put: RuntimeError('status 503')"
+    assert recording.first_error == "v3 put: ConnectionError('the server closed the connection')"
 
 
 def test_the_host_may_end_with_a_slash(tmp_path):

@@ -17,7 +17,7 @@ from tests.harness.waiting import wait_until
 
 @pytest.fixture(scope="module")
 def vard_service() -> Iterator[Server]:
-    with start_server("vard") as server:
+    with start_server("vard", ["--host-whitelist=discovery.invalid"]) as server:
         yield server
 
 

@@ -28,7 +28,7 @@ def drop_an_event(monkeypatch):
     async def with_gap(api, directory, since):
         numbers = itertools.count()
         async for event in watch(api, directory, since):
-            if next(numbers) != 1:
+            if "/small/" not in event.key or next(numbers):
                 yield event
 
     monkeypatch.setattr(V2, "watch", with_gap)

@@ -43,7 +43,7 @@ def test_concurrent_writes_through_all_members_stop_at_the_quota():
         ("KV/Txn", [pb.TxnRequest(success=[pb.RequestOp(request_put=COPY)])] * 300),
         ("KV/Put", [pb.PutRequest(b"k", bytes(MB))] * 60),
     ]
-    with closing(System(f"--quota-backend-bytes={QUOTA_BYTES}")) as system:
+    with closing(System(f"--quota-backend-bytes={QUOTA_BYTES}", "--quota-mode=alarm")) as system:
         for method, requests in bursts:
             with system.root() as root:
                 root.do("KV/Put", pb.PutRequest(b"k", bytes(MB)))

@@ -8,7 +8,6 @@ import socket
 import threading
 import time
 import tomllib
-import urllib.request
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta
@@ -34,6 +33,8 @@ from vard_http._backup.scheduled.directory import BackupDirectory
 from vard_http._monitoring.diagnosis import rules
 from vard_http._monitoring.reports import statistics
 from vard_http._protobuf.fences import hand_back_fence
+from vard_http._rejoin import repair
+from vard_http._rejoin.repair import Join, decide_start
 from vard_http._storage.log import LogTable
 from vard_http.client import ClientError
 from vard_http.embed import Cluster, Server
@@ -711,17 +712,17 @@ def test_a_member_rejoins(tmp_path):
     with Cluster(auto_rejoin=True) as cluster:
         drill = Drill(cluster, tmp_path)
         lost = cluster.followers[0]
-        query = json.dumps({"replace": json.loads(send(lost, "GET", "/ui/status")[1])["id"]})
-        (url,) = json.loads(send(cluster.leader, "GET", "/v2/members/leader")[1])["peerURLs"]
         lost.stop()
         shutil.rmtree(lost.data_dir)
 
-        def asks_for_a_successor():
-            with urllib.request.urlopen(f"{url}/vard/rejoin", query.encode()) as response:
-                return not json.load(response)["rejection"]
+        def crash_before_joining(*facts):
+            if isinstance(outcome := decide_start(*facts), Join):
+                raise OSError("crash")
+            return outcome
 
-        # This is the state in which the member has crashed right after its request.
-        wait_until(asks_for_a_successor)
+        crashing = mock.patch.object(repair, "decide_start", crash_before_joining)
+        with crashing, pytest.raises(Exception, match="crash"):
+            lost.start()
         drill.finds("health.rejoining")
         lost.start()
         drill.finds("members.rejoined", "health.ok")

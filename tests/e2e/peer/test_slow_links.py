@@ -17,9 +17,11 @@ VALUES = 6
 @pytest.mark.parametrize("needs_snapshot", [False, True], ids=["entries", "snapshot"])
 def test_values_that_each_take_most_of_an_election_timeout_are_sent_once(needs_snapshot):
     with SlowLink() as link, link.members(near=2, far=1) as (one, two, remote):
-        two.spawn()
-        one.spawn()
-        one.wait_ready()
+        for founder in (one, two, remote):
+            founder.spawn()
+        for founder in (one, two, remote):
+            founder.wait_ready()
+        remote.terminate()
         # Failed writes fill the log until it is compacted, but add nothing to the data.
         for _ in range(52 if needs_snapshot else 0):
             with one.connect() as connection:

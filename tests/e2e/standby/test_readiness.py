@@ -13,6 +13,7 @@ import pytest
 
 from loadtest.client import RequestFailed, request
 from loadtest.link import Link
+from tests.harness.clients.reports import send
 from tests.harness.clients.v3 import post_v3, put
 from tests.harness.servers.cluster import Cluster
 from tests.harness.servers.ports import lease_port
@@ -193,7 +194,8 @@ def test_a_source_with_auth_is_not_opened_through_v2():
         enable_auth(etcd)
         with Server(standby_of=url_of(etcd), standby_user="root:secret") as standby:
             await_status(standby, healthy=True)
-            assert "--enable-v2=false" in fails(standby, *DRY_RUN)
+            assert vardctl(standby, *DRY_RUN).status == 0
+            assert send(standby, "GET", "/v2/keys")[0] == 401
 
 
 def test_the_dry_run_and_both_imports_warn_of_clients_without_a_token(etcd, tmp_path):

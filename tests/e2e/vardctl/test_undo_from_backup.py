@@ -90,7 +90,7 @@ def test_keys_that_v2_keeps_in_v3_are_dumped_and_not_taken_for_absent(tmp_path):
     with start_server("vard", ["--v2-data=v3:/legacy"]) as server:
         write(server, "key", "old")
         succeeds(server, "backup", str(tmp_path / "backup"))
-        assert "old" in succeeds(server, "dump", "--v2", "/").out
+        assert "old" in succeeds(server, "dump", "--v2", "--source=listing", "/").out
         undo = run(server, "undo", "--v2", f"--from={tmp_path / 'backup'}", "--yes")
         assert "none of v2's data" in undo.err
 

@@ -68,13 +68,13 @@ def test_a_choice_wins_over_etcdctls_variable(vardctl, client, v2):
 
 @pytest.mark.parametrize("key", ["", "/"])
 def test_a_dump_of_everything_needs_a_choice_if_v3_has_keys(vardctl, client, tmp_path, key):
-    assert vardctl(f"dump {key}").status == 0
+    assert vardctl(f"dump --source listing {key}").status == 0
     client.put("k", "v")
     result = vardctl(f"dump {key} -o {tmp_path}/all.json")
     assert result.status == 1
     assert "--v2 or --v3" in result.err
     assert not (tmp_path / "all.json").exists()
-    assert vardctl(f"dump --v2 {key}").status == 0
+    assert vardctl(f"dump --v2 --source listing {key}").status == 0
 
 
 # Values
