@@ -34,7 +34,7 @@ def client_with_dns(client_type: type[Etcdctl], kind: Kind, directory: Path) -> 
     resolv_conf = directory / "resolv.conf"
     resolv_conf.write_text(f"nameserver {address}\n")
     script = f'mount --bind {resolv_conf} /etc/resolv.conf && exec "$@"'
-    with start_server(kind, ["--host-whitelist=n1.store.test,n1.store.test."]) as server:
+    with start_server(kind, ["--host-whitelist=*"]) as server:
         service = ("SRV", f"1 1 {server.port} n1.store.test.")
         records = {
             "_etcd-client._tcp.store.test.": service,

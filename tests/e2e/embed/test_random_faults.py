@@ -6,7 +6,7 @@ A fault that has no effect would make the tests of this package's users pass for
 import random
 import select
 from contextlib import ExitStack, suppress
-from itertools import product
+from itertools import combinations, product
 
 import pytest
 
@@ -60,6 +60,13 @@ class Model:
     def can_lead(self, member):
         return 2 * len(self.reachable_from(member)) > len(self.members)
 
+    def has_working_majority(self):
+        """A member that alone reaches a majority cannot win if one of them has a later log."""
+        groups = combinations(self.members, len(self.members) // 2 + 1)
+        return any(
+            all({*self.reachable_from(each)} >= {*group} for each in group) for group in groups
+        )
+
     def can_serve(self, member):
         return any(map(self.can_lead, self.reachable_from(member)))
 
@@ -108,6 +115,7 @@ def test_members_serve_only_with_a_majority_and_lose_no_write(size, seed):
             if not any(map(model.can_lead, cluster)):
                 with pytest.raises(NoLeader):
                     _ = cluster.leader
+            if not model.has_working_majority():
                 continue
             assert model.can_lead(cluster.leader)
             call_leader(cluster, "kv/put", key=f"key/{written}")

@@ -113,7 +113,6 @@ class Run:
             await asyncio.sleep(min(self._plan.fault_seconds / 4, 45))
             self._check_processes()
             for workload, kind in zip(self._workloads, (V2, V3), strict=True):
-                self._record(workload.check_history(), workload.name)
                 api = kind(**site.access(workload.name, member))
                 with contextlib.suppress(ClientError):
                     await self._check_keys(workload, member.name, api, workload.acknowledged)
@@ -130,7 +129,9 @@ class Run:
     async def _check_keys(self, workload: Workload, where: str, api: Api, at_least: int) -> None:
         async with api.client:
             found = await api.read(DIRECTORY)
-        self._record([await workload.check_keys(where, found, at_least)], workload.name)
+        verdict = await workload.check_keys(where, found, at_least)
+        # The keys are judged by a watcher's events, so a fault of the watch is reported first.
+        self._record([*workload.check_history(), verdict], workload.name)
 
     def _check_processes(self) -> None:
         servers = self._site.servers

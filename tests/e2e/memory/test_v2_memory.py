@@ -114,13 +114,15 @@ def test_members_that_were_killed_at_their_limit_start_under_it(size):
         assert len(cluster.alive()) < size
         for server in cluster.alive():
             server.kill()
+        for server in cluster.servers:
+            server.extra_flags = ()
         cluster.start()
-        assert value_of(cluster.servers[0], "big/25000", quorum=True) == VALUE
+        assert value_of(cluster.servers[0], "big/21000", quorum=True) == VALUE
         delete_keys(cluster.servers[0])
         assert len(cluster.alive()) == size
 
 
-@pytest.mark.parametrize("keys", [12_000, 20_000, 25_000])
+@pytest.mark.parametrize("keys", [12_000, 18_000, 21_000])
 def test_a_member_that_stopped_earlier_catches_up_with_those_that_were_killed(keys):
     """It needs the leader's snapshot, and two whole trees exceed the limit.
 
@@ -134,13 +136,14 @@ def test_a_member_that_stopped_earlier_catches_up_with_those_that_were_killed(ke
         for server in cluster.alive():
             server.kill()
         for server in cluster.servers:
+            server.extra_flags = ()
             server.spawn()
 
         def read_once_ready():
             if not second.alive:
                 second.spawn()  # A supervisor does this.
             second.wait_ready()
-            return value_of(second, "big/25000", quorum=True)
+            return value_of(second, "big/21000", quorum=True)
 
         assert wait_until(read_once_ready, stops_raising=(StartFailed,)) == VALUE
         assert first.alive

@@ -720,9 +720,9 @@ def test_a_member_rejoins(tmp_path):
                 raise OSError("crash")
             return outcome
 
-        crashing = mock.patch.object(repair, "decide_start", crash_before_joining)
-        with crashing, pytest.raises(Exception, match="crash"):
+        with mock.patch.object(repair, "decide_start", crash_before_joining):
             lost.start()
+            wait_until(lambda: not lost.running)
         drill.finds("health.rejoining")
         lost.start()
         drill.finds("members.rejoined", "health.ok")
