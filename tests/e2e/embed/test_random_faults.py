@@ -39,9 +39,13 @@ class Model:
         }
         if rng.random() < 0.5:
             action = rng.choice(choices[self.states[member]])
-            getattr(member, action)()
             after = {"kill": "down", "stop": "down", "pause": "paused"}
             self.states[member] = after.get(action, "running")
+            try:
+                getattr(member, action)()
+            except NoLeader:
+                assert (action, self.has_working_majority()) == ("start", False)
+                self.states[member] = "down"
         elif not self.cut or rng.random() < 0.3:
             group = rng.sample(self.members, rng.randint(1, len(self.members) // 2))
             cluster.partition(*group)

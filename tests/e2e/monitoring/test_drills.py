@@ -722,7 +722,7 @@ def test_a_member_rejoins(tmp_path):
 
         with mock.patch.object(repair, "decide_start", crash_before_joining):
             lost.start()
-            wait_until(lambda: not lost.running)
+            wait_until(lambda: not lost.is_running)
         drill.finds("health.rejoining")
         lost.start()
         drill.finds("members.rejoined", "health.ok")
