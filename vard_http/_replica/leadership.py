@@ -10,6 +10,7 @@ from vard_http._peer import Transport
 from vard_http._replica.clock import Clock
 from vard_http._replica.errors import ReplicaError
 from vard_http._replica.metrics import Metrics
+from vard_http._util.futures import shielded
 from vard_http._util.logger import Logger
 from vard_http._util.units import NANOSECONDS_PER_MILLISECOND
 from vard_http.raft import NOBODY, Raft
@@ -148,7 +149,7 @@ class Leadership:
             self._transferred = asyncio.get_running_loop().create_future()
         self._schedule()
         # Concurrent callers share the future, so the timeout of one must not cancel it.
-        transferred = asyncio.shield(self._transferred)
+        transferred = shielded(self._transferred)
         with contextlib.suppress(TimeoutError):
             await asyncio.wait_for(transferred, self._election_timeout)
         return to in (None, raft.leader_id) and not raft.is_leader

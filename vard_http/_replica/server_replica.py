@@ -19,6 +19,7 @@ from vard_http._statemachine.protection import Protection
 from vard_http._statemachine.v2 import Store
 from vard_http._statemachine.vard_sessions import ClientCache
 from vard_http._storage.history.store import SqliteKeyHistory
+from vard_http._util.futures import shielded
 from vard_http.raft.incarnation import IncarnationClaim
 
 
@@ -103,7 +104,7 @@ class ServerReplica(Replica[ServerMachine]):
 
     async def compare_clocks(self) -> None:
         """Keeps `peer_clocks` up to date from when this member is published, until cancelled."""
-        await asyncio.shield(self.published)
+        await shielded(self.published)
         while True:
             peers = [member for member in self.cluster.members if member != self.me]
             is_alone = self.voters == (self.me,)

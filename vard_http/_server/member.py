@@ -73,6 +73,7 @@ from vard_http._storage.errors import StorageInDoubt, is_damage
 from vard_http._storage.notes import Notes
 from vard_http._storage.sql import require_sqlite
 from vard_http._util import threads
+from vard_http._util.futures import shielded
 from vard_http._util.logger import Logger
 
 if TYPE_CHECKING:
@@ -572,7 +573,7 @@ async def _wait_until_ready(
     replica: ServerReplica, config: Config, v2_on_v3: V2OnV3 | None
 ) -> None:
     """Waits until this member is published and v2's keys can be served. Raises StartError."""
-    await asyncio.shield(replica.published)
+    await shielded(replica.published)
     await replica.incarnation_guard.settled.wait()
     if replica.voters != (replica.me,):
         await replica.peer_clocks.compared.wait()

@@ -48,6 +48,7 @@ from vard_http._standby.status import (
 from vard_http._standby.tasks import first_of
 from vard_http._statemachine.mvcc.standby.state import Phase
 from vard_http._statemachine.v2 import Directory
+from vard_http._util.futures import shielded
 from vard_http._util.units import NANOSECONDS_PER_SECOND
 
 if TYPE_CHECKING:
@@ -109,7 +110,7 @@ class StandbyService:
 
     async def run(self) -> None:
         replica = self._replica
-        await asyncio.shield(replica.published)
+        await shielded(replica.published)
         # A member without the flag may still belong to a standby.
         while not (self._config.standby_of or replica.is_standby):  # noqa: ASYNC110
             await asyncio.sleep(REFRESH_SECONDS)

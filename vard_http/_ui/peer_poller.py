@@ -30,6 +30,7 @@ from vard_http._ui.access import key_of, uncached_json
 from vard_http._ui.peer_relay import METRICS_PATH, PeerRelay, read_locally
 from vard_http._ui.status import status
 from vard_http._util import clocks
+from vard_http._util.futures import shielded
 from vard_http.client import AsyncClient, ClientError
 from vard_http.client import Response as ClientResponse
 
@@ -60,7 +61,7 @@ class CachedResponse[Result]:
         is_stale = clocks.monotonic() - self._finished_at >= self._seconds
         if self._task is None or (self._task.done() and is_stale):
             self._task = asyncio.create_task(self._make(make))
-        return await asyncio.shield(self._task)
+        return await shielded(self._task)
 
     async def _make(self, make: Callable[[], Awaitable[Result]]) -> Result:
         try:

@@ -10,6 +10,7 @@ from vard_http._config.log.setup import embedded_log
 from vard_http._replica import StartError
 from vard_http._server.member import Member
 from vard_http._storage.lock import LOCK_FILE
+from vard_http._util.futures import shielded
 from vard_http._util.logger import Logger
 from vard_http.embed._forks import closed_in_children
 
@@ -107,7 +108,7 @@ class Run:
         if not await member.serve():
             raise StartError("the member has been permanently removed from the cluster")
         self.serving.set_result(None)
-        await asyncio.shield(member.finished)
+        await shielded(member.finished)
 
 
 def _uncancellable_future() -> Future[None]:

@@ -20,6 +20,7 @@ from vard_http._listener.memory import LARGE_CALL_BYTES, MemoryBudget, Reservati
 from vard_http._statemachine.protection import Identity
 from vard_http._statemachine.v2 import Event, StoreError
 from vard_http._statemachine.v2.watch import Watcher
+from vard_http._util.futures import shielded
 
 MAX_BACKLOG_EVENTS: Final = 100
 """As in etcd, this many events may be buffered for a watcher that does not read."""
@@ -80,7 +81,7 @@ async def _handle_large(service: V2Service, request: Request, size: int) -> Resp
     service.memory.reserve(reservation, 2 * size, None, server_bytes=2 * size)
     task = asyncio.create_task(service.handle_keys_async(request))
     task.add_done_callback(lambda _: service.memory.release(reservation))
-    return await asyncio.shield(task)
+    return await shielded(task)
 
 
 def start_watch(

@@ -32,6 +32,7 @@ from vard_http._api.v2_gateway.remote import read_header
 from vard_http._protobuf.messages import ResponseHeader, TxnRequest
 from vard_http._statemachine.v2 import Event
 from vard_http._util import clocks
+from vard_http._util.futures import shielded
 from vard_http._util.logger import Logger
 from vard_http._util.randomness import secure_rng
 from vard_http.client import ClientError
@@ -175,7 +176,7 @@ class UpstreamWatcher:
             self._next_catch_up = asyncio.ensure_future(self._catch_up_once())
             # Retrieve the exception, because all callers may be cancelled before it is raised.
             self._next_catch_up.add_done_callback(lambda task: task.cancelled() or task.exception())
-        await asyncio.shield(self._next_catch_up)
+        await shielded(self._next_catch_up)
 
     async def _catch_up_once(self) -> None:
         async with self._revision_lock:

@@ -58,6 +58,7 @@ from vard_http._statemachine.v2 import (
     errors,
 )
 from vard_http._util import clocks
+from vard_http._util.futures import shielded
 from vard_http._util.randomness import secure_rng
 from vard_http.client import ClientError
 from vard_http.client.v3.messages import AUTH_NOT_ENABLED, INVALID_ARGUMENT, Refused
@@ -165,7 +166,7 @@ class UpstreamAuthorizer(KeysAuthorizer):
                 self._cache, digest, (now + IDENTITY_CACHE_SECONDS, lookup), IDENTITY_CACHE_ENTRIES
             )
         try:
-            return await asyncio.shield(lookup)
+            return await shielded(lookup)
         except ClientError:
             self._cache.pop(digest, None)
             raise

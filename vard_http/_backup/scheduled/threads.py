@@ -10,6 +10,7 @@ from vard_http._backup.errors import TransferError
 from vard_http._backup.locations.streams import BLOCK_BYTES
 from vard_http._replica import ServerReplica
 from vard_http._util import threads
+from vard_http._util.futures import shielded
 
 CLEANUP_TIMEOUT_SECONDS: Final = 5.0
 """A member that stops waits this long for an unfinished backup to be deleted."""
@@ -65,7 +66,7 @@ async def stream_to_thread[T](
                 block += part
         blocks.put(bytes(block))
         blocks.put(b"")
-        return await asyncio.shield(stored)
+        return await shielded(stored)
     finally:
         blocks.put(None)
         await asyncio.wait([stored], timeout=CLEANUP_TIMEOUT_SECONDS)

@@ -18,6 +18,7 @@ from vard_http._statemachine import (
     ServerMachine,
 )
 from vard_http._statemachine import incarnation as incarnation_entries
+from vard_http._util.futures import shielded
 from vard_http._util.logger import Logger
 from vard_http._util.randomness import rng
 from vard_http._util.units import NANOSECONDS_PER_SECOND
@@ -142,7 +143,7 @@ class IncarnationGuard:
     async def establish(self) -> None:
         """Returns once the incarnation has an ID, and proposes one whenever this member leads."""
         replica = self._replica
-        await asyncio.shield(replica.published)
+        await shielded(replica.published)
         while not self._applier.is_confirmed:
             if replica.quota.disk_full or not replica.machine.supports(incarnation_entries.KIND):
                 self.settled.set()

@@ -14,6 +14,7 @@ from vard_http._dial import http
 from vard_http._dial.errors import describe_error
 from vard_http._dial.reloading_context import ReloadingContext
 from vard_http._dial.tls import SYSTEM_TLS
+from vard_http._util.futures import shielded
 from vard_http.client.model import Response, error_from_response
 from vard_http.client.requests import Request
 from vard_http.client.transport._cluster_guard import ClusterGuard
@@ -315,7 +316,7 @@ async def _clean_up[T](operation: Operation[T], executor: Executor, step: Step) 
     """Resumes an interrupted operation in a task, which a cancellation of the caller leaves."""
     task = asyncio.create_task(run_operation(operation, executor, step))
     try:
-        return await asyncio.shield(task)
+        return await shielded(task)
     except asyncio.CancelledError:
         # At its end, asyncio.run cancels all tasks, even one that has yet to start.
         if task.cancelled() and inspect.getgeneratorstate(operation) == inspect.GEN_SUSPENDED:

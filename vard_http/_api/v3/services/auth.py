@@ -38,6 +38,7 @@ from vard_http._statemachine.mvcc.errors import (
 from vard_http._statemachine.mvcc.store import MvccStore
 from vard_http._statemachine.v2 import StoreError
 from vard_http._statemachine.v2.auth_model import ACCEPTED_BCRYPT_HASH
+from vard_http._util.futures import shielded
 
 _BCRYPT_PREFIX: Final = "$2"
 
@@ -146,7 +147,7 @@ class AuthService(RpcService):
         assert request.perm is not None  # The store has accepted it.
         if self._executor.local_store.auth.grants_more_than(request.name, request.perm):
             # A client that leaves must not interrupt this.
-            return await asyncio.shield(self._replace_permission(call, request))
+            return await shielded(asyncio.create_task(self._replace_permission(call, request)))
         return response
 
     async def _replace_permission(

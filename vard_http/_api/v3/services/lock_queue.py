@@ -33,6 +33,7 @@ from vard_http._protobuf.messages import RangeRequest, RequestOp, TxnRequest, Tx
 from vard_http._protobuf.protobuf import Message
 from vard_http._statemachine.mvcc.errors import UNAVAILABLE, UNKNOWN, Status, StatusError
 from vard_http._statemachine.mvcc.keys.keyvalue import Fields, fields_of, key_of
+from vard_http._util.futures import shielded
 
 DEFAULT_LEASE_TTL_SECONDS: Final = 60
 """A client that names no lease is granted one with this TTL, and must keep it alive itself."""
@@ -294,7 +295,7 @@ class LockQueue:
 async def _await_enqueuing(call: Call, enqueuing: asyncio.Task[TxnResponse]) -> TxnResponse:
     """Returns the task's result. A cancellation only withdraws its Txn, if that lacks a leader."""
     try:
-        return await asyncio.shield(enqueuing)
+        return await shielded(enqueuing)
     except asyncio.CancelledError:
         call.trace.departure = RecordedDeparture(call.trace.received_at)
         raise

@@ -20,6 +20,7 @@ from vard_http._replica import ServerReplica
 from vard_http._statemachine.mvcc.keys.stamps import number_of
 from vard_http._storage import StorageError
 from vard_http._util.formatting import format_age, printable_path
+from vard_http._util.futures import shielded
 from vard_http._util.logger import Logger
 
 log = Logger("quota")
@@ -120,7 +121,7 @@ class ResourceMonitor:
     async def refresh(self) -> None:
         """Waits for a sample, unless the last one is current."""
         if not self.is_current:
-            await asyncio.shield(self.start_sampling())
+            await shielded(self.start_sampling())
 
     def start_sampling(self) -> asyncio.Task[None]:
         """Updates `fault` in the background, unless that is under way."""
