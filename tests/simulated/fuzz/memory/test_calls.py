@@ -6,6 +6,7 @@ Most combinations run with a seeded chance of 1/STRIDE. MEMORY_CHECK_STRIDE=1 ru
 import asyncio
 import contextlib
 import gc
+import importlib
 import itertools
 import os
 import random
@@ -56,6 +57,8 @@ every_protocol = pytest.mark.parametrize("client_type", [Grpc, GzipGrpc, Http1, 
 
 @pytest.fixture(autouse=True)
 def without_collector():
+    # A member imports this in a thread at its first use, which would count as a later call's.
+    importlib.import_module("vard_http._ui.peer_poller")
     gc.disable()
     tracemalloc.start()
     yield

@@ -14,7 +14,6 @@ from tests.simulated.simulator.system import disk
 from vard_http._protobuf import messages as pb
 from vard_http._replica.disk.quota import RESERVE_BYTES
 from vard_http._replica.maintenance import history_limits
-from vard_http._util import memory_limit
 
 SHAPES = (
     b"/app%d/%d",
@@ -165,10 +164,8 @@ def outcomes_of(steps, size, **flags):
 
 
 @pytest.mark.parametrize("seed", range(12))
-def test_the_recover_mode_responds_as_the_alarm_mode_until_the_alarm(seed, monkeypatch, tmp_path):
-    (tmp_path / "memory.max").write_text("40000")
-    monkeypatch.setattr(memory_limit, "_limit_files", lambda _: [tmp_path / "memory.max"])
-    flags = {"quota_backend_bytes": 300_000, "memory_limit_bytes": 0}
+def test_the_recover_mode_responds_as_the_alarm_mode_until_the_alarm(seed):
+    flags = {"quota_backend_bytes": 300_000, "memory_limit_bytes": -1}
     steps = list(Workload(seed, flags["quota_backend_bytes"]).steps())
     size = 1 if seed % 3 else 3
     expected = outcomes_of(steps, size, quota_mode="alarm", **flags)

@@ -359,22 +359,21 @@ def test_small_keys_are_stopped_by_the_memory_limit():
     simulate(scenario, "size=1", memory_limit_bytes=560_000)
 
 
-def test_the_limit_of_a_cgroup_only_warns_and_is_followed(monkeypatch, tmp_path):
+def test_the_limit_of_a_cgroup_is_enforced_and_is_followed(monkeypatch, tmp_path):
     limit = tmp_path / "memory.max"
     limit.write_text("90000\n")
     monkeypatch.setattr(memory_limit, "_limit_files", lambda _: [limit])
 
     async def scenario(world):
-        for number in range(600):
-            assert await put(world, b"/small/%d" % (number % 200), 1)
+        accepted = [await put(world, b"/small/%d" % number, 1) for number in range(200)]
+        assert accepted[0]
+        assert not accepted[-1]
         await asyncio.sleep(10)
-        assert await level(world, "memory") > 1.5
-        assert world.site.any_host().replica.mvcc.revisions.compacted < 0
-        assert any("live data is filling" in line for line in world.system.lines)
-        assert not any("rejecting the growth" in line for line in world.system.lines)
+        assert await level(world, "memory") > 0.99
         limit.write_text("900000\n")
         await asyncio.sleep(6)
         assert await level(world, "memory") < 0.2
+        assert await put(world, b"/small/new", 1)
 
     simulate(scenario, "size=1", memory_limit_bytes=0)
 
@@ -577,7 +576,8 @@ def test_the_index_never_holds_more_keys_than_fit_and_writes_resume(seed, mode):
             await asyncio.sleep(1)
         assert await create(world, max_keys // 2) >= max_keys // 2 - 1
 
-    simulate(scenario, "size=1", memory_limit_bytes=limit_bytes, quota_mode=mode)
+    # An explicit size of the history keeps old values, and their keys, whatever the limit is.
+    simulate(scenario, "size=1,history_bytes=0", memory_limit_bytes=limit_bytes, quota_mode=mode)
 
 
 def test_a_follower_applies_no_new_keys_while_its_sweep_is_behind():

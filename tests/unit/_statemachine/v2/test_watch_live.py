@@ -78,6 +78,7 @@ def test_one_shot_watchers_on_below_and_above_a_deleted_directory_get_one_event(
     in_it, _ = watch(store, b"/1/p/q")
     above, _ = watch(store, b"/1", recursive=True)
     store.delete(b"/1/p", recursive=True, now=NOW)
+    store.set(b"/1/p/q", b"again", now=NOW)
     assert [len(collector.events) for collector in (on_it, in_it, above)] == [1, 1, 1]
 
 
