@@ -412,7 +412,8 @@ def test_the_new_file_has_the_mode_the_lock_and_the_vote_of_the_old_one(follower
     follower.receiver.adopt()
     follower.settle()  # This closes the old file.
     assert {each.stat().st_mode & 0o777 for each in (path, files.wal_path(path))} == {0o640}
-    read = "import sqlite3, sys; sqlite3.connect(sys.argv[1], 0).execute('SELECT * FROM log')"
+    connect = "import sqlite3, sys; sqlite3.connect(sys.argv[1], timeout=0)"
+    read = f"{connect}.execute('SELECT * FROM log')"
     other = subprocess.run([sys.executable, "-c", read, path], capture_output=True, text=True)
     assert "database is locked" in other.stderr
     follower.restart()

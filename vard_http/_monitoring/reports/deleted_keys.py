@@ -3,9 +3,9 @@
 import re
 from collections.abc import Iterable, Sequence
 from itertools import pairwise
-from os.path import commonprefix
 from typing import Final
 
+from vard_http._api.common.accounting.prefixes import common_prefix
 from vard_http._monitoring.reports.messages import DeletedKeys
 from vard_http._statemachine.key_history import DEFAULT_EXCLUDED_PREFIXES
 from vard_http._statemachine.mvcc.keys.deletions import DELETED_KEY_MEMORY_BYTES
@@ -70,13 +70,9 @@ class DeletedKeyScan:
 def _majority_prefix(keys: Sequence[bytes]) -> bytes:
     """Returns the longest prefix, up to a separator, of more than half of the sorted `keys`."""
     pairs = zip(keys, keys[len(keys) // 2 :], strict=False)
-    first, last = max(pairs, key=lambda pair: len(_common_start(pair)))
-    common = _common_start((first, last))
+    first, last = max(pairs, key=lambda pair: len(common_prefix(*pair)))
+    common = common_prefix(first, last)
     for pattern in _SEPARATED:
         if match := pattern.match(common):
             return match[0]
     return first if first == last else b""
-
-
-def _common_start(keys: Sequence[bytes]) -> bytes:
-    return commonprefix(keys) or b""  # noqa: RUF071 - These are keys, not paths.

@@ -1,7 +1,6 @@
 """Decides under which key prefixes a request is counted."""
 
 import re
-from os.path import commonprefix
 from typing import Final
 
 MAX_PREFIX_BYTES: Final = 128
@@ -33,7 +32,15 @@ def _shared_by_range(key: bytes, range_end: bytes) -> bytes:
     # The range of a prefix ends at the prefix with its last byte incremented. A later page of a
     # listing starts within the prefix, and has the same end.
     last = range_end[:-1] + bytes((max(0, range_end[-1] - 1),))
-    return commonprefix((key, last)) or b""  # noqa: RUF071 - These are keys, not paths.
+    return common_prefix(key, last)
+
+
+def common_prefix(one: bytes, other: bytes) -> bytes:
+    """Returns the longest prefix of both keys."""
+    for position, byte in enumerate(one[: len(other)]):
+        if byte != other[position]:
+            return one[:position]
+    return one[: len(other)]
 
 
 def parent_of(prefix: bytes) -> bytes | None:
