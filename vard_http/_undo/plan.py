@@ -72,14 +72,15 @@ def lacks_only_kubernetes(prefix: bytes, past: Past) -> bool:
     """Returns whether only parts of KUBERNETES_ROOTS lack a history, and have no recorded change.
 
     The default exclusions overlap `/` in every cluster, also in one without Kubernetes. A `prefix`
-    that names a root itself does not count.
+    that names a root itself does not count. v2 accepts it without its leading slash.
     """
     roots = KUBERNETES_ROOTS
+    changed = (*past.keys, *past.expired_keys, *(path + b"/" for path in past.directories))
     return (
-        not (prefix + b"/").startswith(roots)
+        not (b"/%b/" % prefix.strip(b"/")).startswith(roots)
         and bool(past.unknown_prefixes)
         and all(each.startswith(roots) and each not in roots for each in past.unknown_prefixes)
-        and not any(key.startswith(roots) for key in (*past.keys, *past.expired_keys))
+        and not any(key.startswith(roots) for key in changed)
     )
 
 

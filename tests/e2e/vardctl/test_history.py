@@ -200,6 +200,17 @@ def test_the_default_exclusions_fail_a_restore_of_all_keys_only_if_they_are_in_u
         assert run(server, "undo", api, "-y", "/r@1").status == 0
 
 
+@pytest.mark.ci
+@pytest.mark.parametrize("key", ["/registry/secrets", "registry/secrets", "registry", "/"])
+def test_an_undo_of_excluded_v2_keys_fails_however_they_are_spelt(key):
+    with start_server("vard") as server:
+        with Client(server.endpoint.client_url) as client:
+            index = client.set("/registry/secrets/a", "1").node.modified_index
+        run(server, "rm", "--v2", "-r", "/registry")
+        result = run(server, "undo", "--v2", "-y", f"{key}@{index}")
+        assert (result.status, "--history-exclude" in result.err) == (4, True), result
+
+
 def test_a_v2_key_keeps_its_ttl_if_an_old_version_has_recorded_the_change(monkeypatch):
     def without_expiry(*fields):
         return Change(*fields[: Change.__struct_fields__.index("expires")])
