@@ -90,7 +90,7 @@ def _server(source, root):
     package = shutil.copytree(source / "vard_http", root / _PACKAGES / "vard_http")
     compileall.compile_dir(package, quiet=1)  # A pod's root is read-only.
     programs = root / "usr/local/bin"
-    programs.mkdir()
+    programs.mkdir(parents=True)
     shutil.copy(ROOT / "config/etcd.sh", programs / "etcd")
     (programs / "vard-http").write_text(
         f'#!/bin/sh\nexec /{_PREFIX}/bin/python -m vard_http "$@"\n'
