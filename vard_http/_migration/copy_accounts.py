@@ -89,7 +89,7 @@ def _send_requests(requests: Sequence[AuthRequest], source: V3Server, target: V3
                 break  # the source has changed since it was listed; the next pass starts over
             message["hashedPassword"] = user.password.decode()
             if not (user.password and target.accepts_password_hashes):
-                # Without a hash that the target uses, the user would get the empty password.
+                # Without a hash that the target uses, the password would be empty.
                 message["password"] = secure_rng.randbytes(24).hex()
             if user.options is not None:
                 message["options"] = {"no_password": user.options.no_password}

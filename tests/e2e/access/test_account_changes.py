@@ -48,3 +48,15 @@ def test_a_password_change_without_a_password_keeps_the_old_one(message):
         assert "the new password is empty" in response.get("error", "")
         assert "token" not in post_v3(server, "auth/authenticate", name="root", password="")
         assert log_in(server, "root")
+
+
+@pytest.mark.parametrize(
+    "message", [{}, {"password": ""}, {"passwd": "misspelt"}, {"options": {"no_password": False}}]
+)
+def test_a_user_is_not_added_with_the_empty_password(message):
+    with start_server("vard", ["--bcrypt-cost=4"]) as server:
+        enable_auth(server)
+        token = log_in(server, "root")
+        response = post_v3(server, "auth/user/add", token=token, name="new", **message)
+        assert "the new password is empty" in response.get("error", "")
+        assert "new" not in post_v3(server, "auth/user/list", token=token)["users"]

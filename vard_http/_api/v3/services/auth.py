@@ -179,9 +179,6 @@ class AuthService(RpcService):
         Members store what the entry holds, so all input forms are resolved here.
         """
         await self._authorizer.authorize(call, request)
-        is_change = isinstance(request, pb.AuthUserChangePasswordRequest)
-        if is_change and request.name and not (request.password or request.hashedPassword):
-            raise _NO_NEW_PASSWORD.error()
         options = getattr(request, "options", None)  # Only UserAdd has options.
         if options is not None and options.no_password:
             request.hashedPassword = ""
@@ -196,9 +193,11 @@ class AuthService(RpcService):
         A bare hash takes precedence over `password`, because `vard-http import` sends both. etcd's
         form, a base64-encoded hash, is used only if there is no password.
         """
+        if not (password or hashed):
+            raise _NO_NEW_PASSWORD.error()
         if self._is_usable(hashed):
             return hashed
-        if password or not hashed:
+        if password:
             return (await self._passwords.hash(_to_bytes(password))).decode()
         if hashed.startswith(_BCRYPT_PREFIX):
             raise _UNUSABLE_HASH.error()
