@@ -2,7 +2,8 @@
 
 import ssl
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
+from http.client import HTTPSConnection
 from pathlib import Path
 
 import pytest
@@ -11,6 +12,7 @@ from tests.harness.servers.certificates import revoke, serials
 from tests.harness.servers.ports import lease_port
 from tests.harness.servers.processes import Endpoint, Kind, Server
 from tests.harness.servers.secure import Authority, https_status
+from tests.harness.timeouts import TIMEOUT_SECONDS
 
 KINDS = ("vard", pytest.param("etcd", marks=pytest.mark.etcd))
 SUITE = "TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256"
@@ -106,6 +108,39 @@ def test_peers_are_checked_by_common_name_revocation_and_address(
         assert not is_accepted(port, authority.client(eve))
         assert not is_accepted(port, authority.client(revoked))
         assert not is_accepted(port, authority.client(other_host))
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("side", ["client", "peer"])
+def test_a_revocation_ends_the_connections_of_that_certificate_only(
+    side: str, authority: Authority, tmp_path: Path
+) -> None:
+    own, alice, eve = map(authority.issue, ("server", "alice", "eve"))
+    crl = tmp_path / "crl"
+    revoke(crl, 1)
+    if side == "client":
+        flags = [*authority.client_flags(own), f"--trusted-ca-file={authority.ca_file}"]
+        member = tls_client_port("vard", [*flags, f"--client-crl-file={crl}"])
+    else:
+        member = tls_peer_port("vard", [*authority.peer_flags(own), f"--peer-crl-file={crl}"])
+
+    def connect(context: ssl.SSLContext) -> closing[HTTPSConnection]:
+        return closing(HTTPSConnection("127.0.0.1", port, timeout=TIMEOUT_SECONDS, context=context))
+
+    def is_served(connection: HTTPSConnection) -> bool:
+        connection.request("GET", "/version")
+        return b"etcdserver" in connection.getresponse().read()
+
+    with (
+        member as port,
+        connect(authority.client(alice)) as kept,
+        connect(authority.client(eve)) as revoked,
+    ):
+        assert is_served(kept)
+        assert is_served(revoked)
+        revoke(crl, serials(eve)[0])
+        assert revoked.sock.recv(1) == b""
+        assert is_served(kept)
 
 
 @pytest.mark.parametrize("kind", KINDS)

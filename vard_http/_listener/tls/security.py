@@ -92,6 +92,10 @@ class TlsContexts:
             await asyncio.sleep(EXPIRY_CHECK_SECONDS)
             self._expiry_log.check(self.validities())
 
+    def revoked_serials(self) -> frozenset[int]:
+        """Returns what the revocation list holds now. Raises OSError or ValueError."""
+        return _revoked_serials(self.settings.crl_file, file_version(self.settings.crl_file))
+
     def _reload_if_changed(self) -> None:
         versions = self._read_versions()
         if versions == self._attempted:
@@ -160,7 +164,7 @@ class TlsContexts:
             return
         try:
             serials = presented_serials(session)
-            revoked = _revoked_serials(path, file_version(path))
+            revoked = self.revoked_serials()
         except (OSError, ValueError) as error:
             raise HandshakeFailed(
                 f"no usable revocation list: {error.args[-1]}; replace {path}"

@@ -1,4 +1,4 @@
-"""Accepts TLS connections, runs their handshakes and logs those that are rejected."""
+"""Accepts TLS connections, runs their handshakes, and ends those whose certificate is revoked."""
 
 import asyncio
 import contextlib
@@ -15,7 +15,7 @@ from vard_http._listener.acceptor import Acceptor, PlainConnections
 from vard_http._listener.addresses import ip_and_port
 from vard_http._listener.tls.contexts import HandshakeFailed
 from vard_http._listener.tls.names import certificate_matches_address
-from vard_http._listener.tls.security import TlsContexts
+from vard_http._listener.tls.security import TlsContexts, presented_serials
 from vard_http._util import system
 from vard_http._util.logger import Logger
 
@@ -23,6 +23,7 @@ log = Logger("tls")
 
 HANDSHAKE_TIMEOUT_SECONDS: Final = 10.0
 ALERT_LINGER_SECONDS: Final = 0.5
+REVOCATION_CHECK_SECONDS: Final = 1.0
 MIN_HANDSHAKES: Final = 128
 FILES_PER_HANDSHAKE: Final = 16
 """A handshake uses two file descriptors, so all of them together get an eighth of the limit."""
@@ -79,6 +80,10 @@ class TlsServer:
         self._tasks: set[asyncio.Task[None]] = set()
         self._handshakes = _handshakes_by_loop.setdefault(asyncio.get_running_loop(), {})
         self._acceptor = Acceptor(listening, self._on_accept, self._max_new_handshakes)
+        self._serials = WeakKeyDictionary[socket.socket, list[int]]()
+        """Has the serial numbers that each connection presented, if there is a revocation list."""
+        if security.settings.crl_file:
+            self._tasks.add(asyncio.create_task(self._end_revoked_connections()))
 
     def close(self) -> None:
         """Stops listening. Connections that have completed their handshake stay open."""
@@ -87,6 +92,24 @@ class TlsServer:
         self._acceptor.close()
         if self._plain is not None:
             self._plain.close()
+
+    async def _end_revoked_connections(self) -> None:
+        while True:
+            await asyncio.sleep(REVOCATION_CHECK_SECONDS)
+            try:
+                revoked = self._security.revoked_serials()
+            except OSError, ValueError:
+                continue  # The file may be half written, which must not disconnect everybody.
+            for connection in [
+                each for each, serials in self._serials.items() if not revoked.isdisjoint(serials)
+            ]:
+                del self._serials[connection]
+                with contextlib.suppress(OSError):  # It has ended already.
+                    address = ip_and_port(connection.getpeername()) or UNIX_PEER_ADDRESS
+                    # The transport owns the socket, and closes it as if the client had left.
+                    connection.shutdown(socket.SHUT_RDWR)
+                    path = self._security.settings.crl_file
+                    self._rejections.record(address, f"certificate revoked by {path}")
 
     def _max_new_handshakes(self) -> int:
         if self._one_at_a_time:
@@ -154,6 +177,8 @@ class TlsServer:
         # Nagle's algorithm would hold back its first request for the 40 ms of a delayed ACK.
         system.acknowledge_now(duplicate)
         certificate = transport.get_extra_info("peercert")
+        if certificate and self._security.settings.crl_file:
+            self._serials[connection] = presented_serials(transport.get_extra_info("ssl_object"))
         must_check = certificate and self._security.settings.check_address
         if must_check and not await certificate_matches_address(certificate, host):
             transport.abort()

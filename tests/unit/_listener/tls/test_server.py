@@ -12,7 +12,13 @@ import pytest
 import trustme
 from structlog.testing import capture_logs
 
-from tests.harness.servers.certificates import CertificateFiles, issue, trusting_context
+from tests.harness.servers.certificates import (
+    CertificateFiles,
+    issue,
+    revoke,
+    serials,
+    trusting_context,
+)
 from vard_http._listener.tls import TlsContexts, TlsServer, TlsSettings, server
 
 
@@ -95,6 +101,48 @@ async def test_a_rejected_client_receives_the_alert(
                 await exchange(port, trusting_context(ca), b"hello")
     assert len(lines) == 1
     assert '(error "no certificate was presented; give' in lines[0]["event"]
+
+
+async def test_an_unusable_revocation_list_ends_no_connection(
+    pair: CertificateFiles,
+    ca: trustme.CA,
+    ca_file: str,
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(server, "REVOCATION_CHECK_SECONDS", 0.01)
+    crl = tmp_path / "crl"
+    revoke(crl, 1)
+    security = TlsContexts(
+        TlsSettings(
+            cert_file=pair.cert_file,
+            key_file=pair.key_file,
+            trusted_ca_file=ca_file,
+            crl_file=str(crl),
+        )
+    )
+    read_list = security.revoked_serials
+    was_read = asyncio.Event()
+
+    def read_and_report() -> frozenset[int]:
+        was_read.set()
+        return read_list()
+
+    alice = issue(ca, tmp_path, "alice")
+    async with serving(security) as port:
+        reader, writer = await asyncio.open_connection(
+            "127.0.0.1", port, ssl=trusting_context(ca, alice)
+        )
+        writer.write(b"1")
+        assert await reader.read(1) == b"1"
+        crl.write_bytes(b"half written")
+        monkeypatch.setattr(security, "revoked_serials", read_and_report)
+        await was_read.wait()
+        writer.write(b"2")
+        assert await reader.read(1) == b"2"
+        revoke(crl, *serials(alice))
+        assert await reader.read() == b""
+        writer.transport.abort()
 
 
 async def test_a_silent_client_times_out(
