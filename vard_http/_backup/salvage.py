@@ -12,7 +12,6 @@ import msgspec
 
 from vard_http._backup.archive import Content
 from vard_http._backup.errors import TransferError
-from vard_http._backup.target_directory import scratch_directory
 from vard_http._statemachine import ServerMachine, UnknownCommand, replay
 from vard_http._statemachine.appliers import chunk_kind, decode_chunk
 from vard_http._statemachine.mvcc.log.apply import V3Applier
@@ -22,6 +21,7 @@ from vard_http._statemachine.v2 import encode_store_snapshot
 from vard_http._statemachine.v2.salvage import salvage_store_snapshot
 from vard_http._statemachine.v2_history import KeyHistoryApplier
 from vard_http._storage.salvage.remains import Remains, SnapshotRemains, open_remains
+from vard_http._util.files import scratch_directory
 from vard_http._util.formatting import printable_path
 
 _V3_KIND: Final = V3Applier.kinds[0]
@@ -36,7 +36,7 @@ def salvage_member(data_dir: Path, workspace: Path, *, allow_gaps: bool) -> Cont
     """
     with (
         scratch_directory(workspace) as scratch,
-        open_remains(data_dir, Path(scratch), past_damage=allow_gaps) as remains,
+        open_remains(data_dir, scratch, past_damage=allow_gaps) as remains,
     ):
         snapshot, gaps = _choose_base(remains)
         if gaps and not allow_gaps:

@@ -6,7 +6,6 @@ inside, because a mount point cannot be replaced and its parent may be read-only
 
 import os
 import shutil
-import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -15,15 +14,17 @@ from typing import Final
 from vard_http._backup.errors import TransferError
 from vard_http._storage.opening import DATABASE
 from vard_http._storage.sql import require_sqlite
-from vard_http._util.files import create_directory, fsync_directory
+from vard_http._util.files import (
+    SCRATCH_PATTERN,
+    create_directory,
+    fsync_directory,
+    scratch_directory,
+)
 from vard_http._util.formatting import summarize_paths
 from vard_http._util.system import may_manage_all_files
 
 _LOST_AND_FOUND: Final = "lost+found"
 """mkfs.ext4 creates this directory at the root of a file system."""
-
-_SCRATCH_PREFIX: Final = ".vard-http."
-_SCRATCH_SUFFIX: Final = ".partial"
 
 
 def prepare_target(data_dir: Path) -> None:
@@ -34,12 +35,7 @@ def prepare_target(data_dir: Path) -> None:
     """
     require_sqlite()
     _require_vacant(data_dir)
-    if data_dir.is_dir():
-        remove_scratch(data_dir)
-
-
-def remove_scratch(data_dir: Path) -> None:
-    for leftover in filter(_is_scratch, list(data_dir.iterdir())):
+    for leftover in filter(Path.is_dir, data_dir.glob(SCRATCH_PATTERN)):
         shutil.rmtree(leftover)
 
 
@@ -48,10 +44,6 @@ def scratch_parent(data_dir: Path | None) -> Path | None:
     if data_dir is None:
         return None
     return next(path for path in (data_dir, *data_dir.absolute().parents) if path.is_dir())
-
-
-def scratch_directory(data_dir: Path | None) -> tempfile.TemporaryDirectory[str]:
-    return tempfile.TemporaryDirectory(_SCRATCH_SUFFIX, _SCRATCH_PREFIX, scratch_parent(data_dir))
 
 
 @contextmanager
@@ -71,12 +63,9 @@ def staged_directory(data_dir: Path) -> Iterator[Path]:
 def staged_database(data_dir: Path) -> Iterator[Path]:
     """Works like `staged_directory`, but `data_dir` may have other files than a database."""
     existed = data_dir.is_dir()
-    if existed:
-        staging = Path(tempfile.mkdtemp(_SCRATCH_SUFFIX, _SCRATCH_PREFIX, data_dir))
-    else:
+    if not existed:
         create_directory(data_dir.parent, 0o777)
-        staging = Path(tempfile.mkdtemp(_SCRATCH_SUFFIX, f".{data_dir.name}.", data_dir.parent))
-    try:
+    with scratch_directory(data_dir if existed else data_dir.parent) as staging:
         yield staging
         _chown_to_parent_owner(staging)
         fsync_directory(staging)
@@ -88,8 +77,6 @@ def staged_database(data_dir: Path) -> Iterator[Path]:
         else:
             staging.rename(data_dir)
             fsync_directory(data_dir.parent)
-    finally:
-        shutil.rmtree(staging, ignore_errors=True)
 
 
 def _require_vacant(data_dir: Path) -> None:
@@ -100,7 +87,7 @@ def _require_vacant(data_dir: Path) -> None:
     names = sorted(
         os.fsencode(path.name)
         for path in data_dir.iterdir()
-        if path.name != _LOST_AND_FOUND and not _is_scratch(path)
+        if path.name != _LOST_AND_FOUND and not path.match(SCRATCH_PATTERN)
     )
     if names:
         # Runbooks for etcd empty a data directory by removing member/.
@@ -110,10 +97,6 @@ def _require_vacant(data_dir: Path) -> None:
             f"{data_dir} exists and is not empty (it has {summarize_paths(names)}); give an empty"
             f" directory, or a path that does not exist yet{note}"
         )
-
-
-def _is_scratch(path: Path) -> bool:
-    return path.name.startswith(_SCRATCH_PREFIX) and path.name.endswith(_SCRATCH_SUFFIX)
 
 
 def _chown_to_parent_owner(directory: Path) -> None:

@@ -14,7 +14,7 @@ from vard_http._backup.errors import EtcdRuns, TransferError
 from vard_http._backup.etcd.directory import EtcdDirectory, open_directory
 from vard_http._backup.etcd.files import EtcdFiles
 from vard_http._backup.new_cluster import ClusterPlan, import_directory
-from vard_http._backup.target_directory import remove_scratch, staged_database
+from vard_http._backup.target_directory import staged_database
 from vard_http._config import Config
 from vard_http._listener import BoundSocket
 from vard_http._listener.tls import TlsContexts
@@ -141,7 +141,6 @@ class EtcdStart:
             stack.callback(DirectoryLock(self._data_dir).release)
             if exists(self._data_dir):
                 raise StartError(f"another process has started on {self._data_dir}")
-            remove_scratch(self._data_dir)
             write_origin(self._data_dir, task.origin)
             staging = stack.enter_context(staged_database(self._data_dir))
             if isinstance(task, ImportEtcd):

@@ -5,7 +5,6 @@ and a replay of the log stores rows. All of that happens to a copy.
 """
 
 import shutil
-import tempfile
 from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
@@ -21,7 +20,7 @@ from vard_http._storage.opening import (
 )
 from vard_http._storage.storage import Storage
 from vard_http._util import system
-from vard_http._util.files import is_present
+from vard_http._util.files import is_present, scratch_directory
 from vard_http._util.shell import shell_word
 
 
@@ -31,21 +30,19 @@ def open_copy(data_dir: Path, scratch_parent: Path | None) -> Iterator[Storage]:
     require_database(data_dir)
     with ExitStack() as stack:
         try:
-            scratch = stack.enter_context(
-                tempfile.TemporaryDirectory(".partial", ".vard-http.", scratch_parent)
-            )
+            scratch = stack.enter_context(scratch_directory(scratch_parent))
         except OSError as error:
             raise _no_copy(data_dir, scratch_parent, error.strerror) from error
         try:
-            _copy_files(data_dir, Path(scratch))
-            with closing(open_storage(Path(scratch), None)) as storage:
+            _copy_files(data_dir, scratch)
+            with closing(open_storage(scratch, None)) as storage:
                 yield storage
         except StorageFull as error:
             raise _no_copy(data_dir, scratch_parent, "there is not enough space") from error
         except StorageError as error:
             # The copy is about to be deleted, and its faults are those of the original.
-            message = str(error).replace(f"{Path(scratch)}/", f"{data_dir}/")
-            message = message.replace(shell_word(Path(scratch)), shell_word(data_dir))
+            message = str(error).replace(f"{scratch}/", f"{data_dir}/")
+            message = message.replace(shell_word(scratch), shell_word(data_dir))
             raise type(error)(message) from error
 
 

@@ -1,13 +1,19 @@
 """Writes files atomically and durably."""
 
 import contextlib
+import fcntl
 import os
+import shutil
 import tempfile
 from collections.abc import Iterator
 from pathlib import Path
-from typing import BinaryIO
+from typing import BinaryIO, Final
 
 from vard_http._util import system
+
+_SCRATCH_PREFIX: Final = ".vard-http."
+_SCRATCH_SUFFIX: Final = ".partial"
+SCRATCH_PATTERN: Final = f"{_SCRATCH_PREFIX}*{_SCRATCH_SUFFIX}"
 
 
 def fsync_directory(directory: Path) -> None:
@@ -78,20 +84,61 @@ def atomic_write(path: Path, *, inherits_owner: bool = True) -> Iterator[BinaryI
     If the block raises, `path` is left unchanged. A secret that the directory's owner may not be
     entitled to needs `inherits_owner=False`. Raises OSError.
     """
-    handle, name = tempfile.mkstemp(".partial", f".{path.name}.", path.parent)
-    partial = Path(name)
-    try:
-        with open(handle, "w+b") as file:
-            if inherits_owner:
-                inherit_owner(handle, path.parent)
-            yield file
-            file.flush()
-            system.fsync(file.fileno())
+    with _scratch_file(path.parent) as (file, partial):
+        if inherits_owner:
+            inherit_owner(file.fileno(), path.parent)
+        yield file
+        file.flush()
+        system.fsync(file.fileno())
         partial.replace(path)
-    except BaseException:
-        partial.unlink(missing_ok=True)
-        raise
     fsync_directory(path.parent)
+
+
+@contextlib.contextmanager
+def scratch_directory(parent: Path | None) -> Iterator[Path]:
+    """Yields a private temporary directory in `parent`, or in $TMPDIR. Raises OSError.
+
+    It is for SQLite, whose files need names. Where none is needed, use `tempfile.TemporaryFile`.
+    """
+    # A file holds the lock, because NFS does not show a directory's lock to other hosts.
+    with _scratch_file(parent or Path(tempfile.gettempdir())) as (_, path):
+        directory = _directory_of(path)
+        directory.mkdir(0o700)
+        yield directory
+
+
+@contextlib.contextmanager
+def _scratch_file(parent: Path) -> Iterator[tuple[BinaryIO, Path]]:
+    """Yields a locked temporary file, after removing those whose process has died."""
+    for path in parent.glob(SCRATCH_PATTERN):
+        with contextlib.suppress(OSError), open(os.open(path, os.O_RDWR | os.O_NOFOLLOW)) as left:
+            fcntl.flock(left, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            _remove_scratch(path)
+    while True:
+        handle, name = tempfile.mkstemp(_SCRATCH_SUFFIX, _SCRATCH_PREFIX, parent)
+        path = Path(name)
+        with open(handle, "w+b") as file:
+            with contextlib.suppress(OSError):  # Where nobody can lock it, nobody removes it.
+                fcntl.flock(file, fcntl.LOCK_EX)
+            if not is_present(path):
+                continue  # Another process has removed it before it was locked.
+            try:
+                yield file, path
+            finally:
+                _remove_scratch(path)
+            return
+
+
+def _directory_of(scratch_file: Path) -> Path:
+    return scratch_file.with_suffix(f".d{_SCRATCH_SUFFIX}")
+
+
+def _remove_scratch(path: Path) -> None:
+    """Removes the file last, so that the next process finishes an interrupted removal."""
+    with contextlib.suppress(OSError):
+        if is_present(_directory_of(path)):
+            shutil.rmtree(_directory_of(path))
+        path.unlink()
 
 
 def is_present(path: Path) -> bool:

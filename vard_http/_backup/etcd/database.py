@@ -3,7 +3,7 @@
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Final
+from typing import BinaryIO, Final
 
 import msgspec
 
@@ -50,11 +50,17 @@ class Flaws(msgspec.Struct, frozen=True):
 @contextmanager
 def open_database(path: Path) -> Iterator[DatabaseReader]:
     """Reports content that the block cannot decode as damage. Raises TransferError and OSError."""
-    with path.open("rb") as file:
-        try:
-            yield DatabaseReader(file, str(path))
-        except (DecodeError, ValueError) as error:
-            raise TransferError(f"{path} is damaged: {error}") from error
+    with path.open("rb") as file, as_database(file, str(path)) as database:
+        yield database
+
+
+@contextmanager
+def as_database(file: BinaryIO, name: str) -> Iterator[DatabaseReader]:
+    """Works like `open_database` on an open file, which messages call `name`."""
+    try:
+        yield DatabaseReader(file, name)
+    except (DecodeError, ValueError) as error:
+        raise TransferError(f"{name} is damaged: {error}") from error
 
 
 def read_position(path: Path) -> DatabasePosition:

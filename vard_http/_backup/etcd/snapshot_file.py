@@ -1,29 +1,31 @@
 """Reads a file from `etcdctl snapshot save`: etcd's database, and then its SHA-256."""
 
 import hashlib
+import os
 from collections.abc import Iterator
 from contextlib import closing
 from itertools import chain
 from pathlib import Path
-from typing import Final
+from typing import BinaryIO, Final
 
 from vard_http._backup.archive import Chunks, Content
 from vard_http._backup.errors import NoChecksum, TransferError
 from vard_http._backup.etcd.database import (
     alarm_notes,
+    as_database,
     convert_database,
     missing_leases_note,
-    open_database,
 )
 from vard_http._backup.etcd.v2_bucket import is_v2_withheld, restore_v2
 from vard_http._backup.recovery.spool import Spool
-from vard_http._backup.target_directory import scratch_directory
+from vard_http._backup.target_directory import scratch_parent
 from vard_http._gocompat.bbolt import PAGE_BYTES
 from vard_http._statemachine import ServerMachine
 from vard_http._statemachine.appliers import encode_chunk
 from vard_http._statemachine.mvcc.log.apply import V3Applier
 from vard_http._statemachine.mvcc.snapshot import encode_rows
 from vard_http._storage import Identity, create_storage
+from vard_http._util.files import scratch_directory
 
 _READ_BYTES: Final = 1 << 20
 
@@ -57,9 +59,17 @@ def read_snapshot_file(
 
     Temporary files are created in or next to `target`.
     """
-    _reject_compressed(path)
-    with open_database(path) as database:
-        digest, notes = _check_hash(path, skip_hash_check=skip_hash_check)
+    with path.open("rb") as file:
+        return read_snapshot(file, str(path), target, skip_hash_check=skip_hash_check)
+
+
+def read_snapshot(
+    file: BinaryIO, path: str, target: Path | None, *, skip_hash_check: bool
+) -> Content:
+    """Works like `read_snapshot_file` on an open file. Only messages use `path`."""
+    _reject_compressed(file, path)
+    with as_database(file, path) as database:
+        digest, notes = _check_hash(file, path, skip_hash_check=skip_hash_check)
         is_verified = not notes
         if b"key" not in database.buckets:
             raise TransferError(f"{path} is damaged: it lacks the bucket with etcd's keys")
@@ -71,8 +81,8 @@ def read_snapshot_file(
         rows = Spool(target)
         kind = V3Applier.kinds[0]
         with (
-            scratch_directory(target) as directory,
-            closing(create_storage(Path(directory), Identity(1, 1, "import"))) as storage,
+            scratch_directory(scratch_parent(target)) as directory,
+            closing(create_storage(directory, Identity(1, 1, "import"))) as storage,
         ):
             # The rows bypass this store, which only provides the metadata that precedes them.
             applier = V3Applier(storage.revisions)
@@ -94,22 +104,22 @@ def read_snapshot_file(
     return Content(machine, 0, store.applied, 1, seed, chunks, notes, lacks_v2=lacks_v2)
 
 
-def _reject_compressed(path: Path) -> None:
-    with path.open("rb") as file:
-        beginning = file.read(PAGE_BYTES)
+def _reject_compressed(file: BinaryIO, path: str) -> None:
+    file.seek(0)
+    beginning = file.read(PAGE_BYTES)
     for magic, program in _DECOMPRESSORS.items():
         if beginning.startswith(magic):
             raise TransferError(f"{path} is compressed; unpack it with {program} first")
 
 
-def _check_hash(path: Path, *, skip_hash_check: bool) -> tuple[str, list[str]]:
+def _check_hash(file: BinaryIO, path: str, *, skip_hash_check: bool) -> tuple[str, list[str]]:
     """Returns the SHA-256 of the file's whole pages in hex, and notes. Raises TransferError."""
-    size = path.stat().st_size // PAGE_BYTES * PAGE_BYTES
+    size = file.seek(0, os.SEEK_END) // PAGE_BYTES * PAGE_BYTES
     digest = hashlib.sha256()
-    with path.open("rb") as file:
-        for at in range(0, size, _READ_BYTES):
-            digest.update(file.read(min(_READ_BYTES, size - at)))
-        end = file.read()
+    file.seek(0)
+    for at in range(0, size, _READ_BYTES):
+        digest.update(file.read(min(_READ_BYTES, size - at)))
+    end = file.read()
     if end == digest.digest():
         return digest.hexdigest(), []
     if skip_hash_check:

@@ -16,7 +16,7 @@ def is_v2_withheld(database: DatabaseReader) -> bool:
     return V2_BUCKET in database.buckets and not database.last(V2_BUCKET)
 
 
-def restore_v2(machine: ServerMachine, database: DatabaseReader, path: Path) -> None:
+def restore_v2(machine: ServerMachine, database: DatabaseReader, path: Path | str) -> None:
     """Replaces the machine's v2 store if the database has one. Raises TransferError."""
     if database.last(V2_BUCKET):
         try:

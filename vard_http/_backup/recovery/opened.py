@@ -12,12 +12,12 @@ from vard_http._backup.locations.transfer import Source
 from vard_http._backup.recovery.replay import temporary_replay
 from vard_http._backup.recovery.restore import read_state
 from vard_http._backup.recovery.target import Target
-from vard_http._backup.target_directory import scratch_directory
 from vard_http._gocompat.encoding import KEYS_PREFIX
 from vard_http._statemachine.mvcc.keys.keyvalue import fields_of
 from vard_http._statemachine.mvcc.keys.revisions import Revisions
 from vard_http._statemachine.v2 import Directory, Node
 from vard_http._statemachine.v2.tree import earliest
+from vard_http._util.files import scratch_directory
 from vard_http.client.v3 import KeyValue
 
 
@@ -85,7 +85,7 @@ def open_backup(
     location, file = locate(address)
     source = Source(location, Identities(identity_files))
     with scratch_directory(None) as directory, temporary_replay(None, Target()) as replay:
-        content = read_state(source, file, target, cluster, Path(directory))
+        content = read_state(source, file, target, cluster, directory)
         for note in content.notes:
             report_note(note)
         replay.machine.restore(content.chunks())

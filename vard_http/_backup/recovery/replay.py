@@ -8,7 +8,7 @@ from pathlib import Path
 from vard_http._backup.continuous.segment import Record
 from vard_http._backup.recovery.target import Target
 from vard_http._backup.recovery.write_times import write_time
-from vard_http._backup.target_directory import scratch_directory
+from vard_http._backup.target_directory import scratch_parent
 from vard_http._statemachine import (
     ServerMachine,
     replay,
@@ -18,6 +18,7 @@ from vard_http._statemachine.mvcc.keys.rows import Row
 from vard_http._statemachine.mvcc.log.apply import V3Applier
 from vard_http._statemachine.v2_history import KeyHistoryApplier
 from vard_http._storage import Identity, Storage, open_storage
+from vard_http._util.files import scratch_directory
 
 
 class _ObservedApplier(V3Applier):
@@ -135,8 +136,8 @@ def _section(kind: str, chunks: Iterable[bytes]) -> Iterator[bytes]:
 def temporary_replay(data_dir: Path | None, target: Target) -> Iterator[Replay]:
     """Yields an empty state on the disk of `data_dir`, or in the system's temporary directory."""
     with (
-        scratch_directory(data_dir) as directory,
-        closing(open_storage(Path(directory), Identity(1, 1, "restore"))) as storage,
+        scratch_directory(scratch_parent(data_dir)) as directory,
+        closing(open_storage(directory, Identity(1, 1, "restore"))) as storage,
     ):
         # The full backup already lacks what its member had excluded.
         storage.history.set_excluded(())

@@ -1,6 +1,7 @@
 """Reads the state that `vard-http restore` is asked for, from a file or a location."""
 
 import shutil
+import tempfile
 from collections.abc import Sequence
 from pathlib import Path
 
@@ -11,7 +12,7 @@ from vard_http._backup.archive import Content
 from vard_http._backup.continuous import segment
 from vard_http._backup.continuous.pieces import Piece
 from vard_http._backup.errors import DamagedFile, TransferError
-from vard_http._backup.etcd.snapshot_file import read_snapshot_file
+from vard_http._backup.etcd.snapshot_file import read_snapshot, read_snapshot_file
 from vard_http._backup.locations.address import is_url
 from vard_http._backup.locations.location import StoredFile
 from vard_http._backup.locations.times import format_time
@@ -36,7 +37,7 @@ from vard_http._backup.recovery.rebuild import Rebuild
 from vard_http._backup.recovery.spool import Spool
 from vard_http._backup.recovery.target import Target, describe_state
 from vard_http._backup.status import print_status, progress_bar
-from vard_http._backup.target_directory import scratch_directory
+from vard_http._backup.target_directory import scratch_parent
 from vard_http._util import clocks
 
 
@@ -90,14 +91,9 @@ def read_file(
         if not is_url(path) and not source.is_encrypted(file.name):
             return read_snapshot_file(Path(path), data_dir, skip_hash_check=skip_hash_check)
         # etcd's format cannot be read as a stream.
-        with scratch_directory(data_dir) as directory:
-            copy = Path(directory, "snapshot")
-            with copy.open("wb") as written:
-                shutil.copyfileobj(opened, written)
-            try:
-                return read_snapshot_file(copy, data_dir, skip_hash_check=skip_hash_check)
-            except TransferError as error:
-                raise TransferError(str(error).replace(str(copy), path)) from error
+        with tempfile.TemporaryFile(dir=scratch_parent(data_dir)) as copy:
+            shutil.copyfileobj(opened, copy)
+            return read_snapshot(copy, path, data_dir, skip_hash_check=skip_hash_check)
 
 
 def read_location(source: Source, target: Target, cluster: str, data_dir: Path) -> Content:
