@@ -110,8 +110,9 @@ def test_v2_in_v3_serves_if_its_keys_exceed_the_limit_at_the_start(mode):
 @pytest.mark.parametrize("size", [1, 3])
 def test_members_that_were_killed_at_their_limit_start_under_it(size):
     with cluster_in_cgroups(size, NO_LIMIT) as cluster:
-        write_until_failure(cluster.servers)
-        assert len(cluster.alive()) < size
+        names = count()
+        while len(cluster.alive()) == size:  # Writers give up on a member that only crawls.
+            write_until_failure(cluster.servers, names=names)
         for server in cluster.alive():
             server.kill()
         for server in cluster.servers:

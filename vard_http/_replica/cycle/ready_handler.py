@@ -113,7 +113,7 @@ class ReplicaReadyHandler:
         is_short = (
             self._key_memory.may_be_short
             and not self.is_inside_command
-            and (is_ahead or self._key_memory.awaits_sweep)
+            and (is_ahead or self._key_memory.awaits_sweep or self._snapshotter.delays_replay)
         )
         if (self._pauses or is_short) and not self._writer.is_stalled():
             return True

@@ -94,7 +94,7 @@ JobCallback = Callable[[object], object]
 
 
 class _Frozen(NamedTuple):
-    """The state at `meta`, and the value of `Storage.appended_bytes` when it was frozen."""
+    """The state at `meta`, and the part of `Storage.appended_bytes` that it covers."""
 
     meta: SnapshotMeta
     chunks: Iterator[bytes]
@@ -134,7 +134,7 @@ class Snapshotter:
         self._log_divisor = log_buffer_divisor(self._memory.limit.limit_bytes)
         self.sender = SnapshotSender(storage, context.machine, self._log_divisor)
         self._covered_bytes = 0
-        """The value that `Storage.appended_bytes` had at the last snapshot."""
+        """The last snapshot covers this much of `Storage.appended_bytes`."""
         self._retained_bytes = RETAINED_LOG_BYTES
         """The limit that applied to the log before the last snapshot."""
         self._holds_extra_log = False
@@ -174,6 +174,7 @@ class Snapshotter:
         """This share of the snapshot in progress has been written."""
         self._is_urgent = False
         """The value of `is_log_full` at the start of the slice."""
+        self._recovered_index = context.raft.state.log.last_index
         self._update_budget()
 
     def _update_budget(self) -> None:
@@ -185,6 +186,17 @@ class Snapshotter:
         self._affordable_bytes = self._memory.log_budget_bytes
         self._budget_bytes = min(self._affordable_bytes, _MAX_SNAPSHOT_INTERVALS * usual)
         self._due_bytes = min(usual, self._budget_bytes // 2)
+        self._replay_limit = self._find_replay_limit()
+
+    def _find_replay_limit(self) -> float:
+        """Returns the entry at which the log that the start has read exceeds its budget."""
+        state = self._raft.state
+        last = min(self._recovered_index, state.log.last_index)
+        fits = self._storage.appended_bytes - self._covered_bytes <= self._affordable_bytes
+        if fits or state.snapshot.index >= last:
+            return math.inf
+        index = state.log.batch(state.snapshot.index + 1, self._affordable_bytes)[-1].index
+        return index if index < last else math.inf
 
     def register_applied(self, get_applied: Callable[[], int]) -> None:
         """Sets the function that returns the state machine's applied index.
@@ -260,6 +272,16 @@ class Snapshotter:
             return False
         return self._postponed_until is None and self._snapshot_due()
 
+    @property
+    def delays_replay(self) -> bool:
+        """Returns whether a start must not apply more of its log before the next snapshot.
+
+        An applied entry is in memory twice, until a snapshot frees its copy in the log. A log that
+        was written without the present limit is therefore applied in parts.
+        """
+        is_at_limit = self._get_applied() >= self._replay_limit
+        return is_at_limit and self._postponed_until is None and self._snapshot_due()
+
     def has_known_work(self) -> bool:
         """Returns whether `begin_slice` should not wait for its next regular call. It is cheap."""
         state = self._raft.state
@@ -288,8 +310,11 @@ class Snapshotter:
         is_free = self._work is None and self._frozen is None and self._postponed_until is None
         if is_free and self._snapshot_due() and not self._raft.state.is_installing:
             meta = self._raft.position_at(self._get_applied())
+            raft_log = self._raft.state.log
+            unapplied = raft_log.slice(meta.index + 1, raft_log.unstable_from)
+            covered = self._storage.appended_bytes - data_bytes(unapplied)
             size = self._machine.own_snapshot_bytes
-            self._frozen = _Frozen(meta, self._machine.freeze(), self._storage.appended_bytes, size)
+            self._frozen = _Frozen(meta, self._machine.freeze(), covered, size)
 
     def _snapshot_due(self) -> bool:
         state = self._raft.state
@@ -371,6 +396,7 @@ class Snapshotter:
         if self._taken is not None:
             self._raft.snapshot_taken(*self._taken)
             self._taken = None
+            self._update_budget()
 
     def _checkpoint_if_due(self) -> None:
         # A snapshot in progress also fills the write-ahead log. Postponing the checkpoint until its

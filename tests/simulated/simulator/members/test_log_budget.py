@@ -70,3 +70,40 @@ def test_writers_wait_for_the_snapshot_and_none_fails(seed):
         assert len({host.replica.machine.digest() for host in world.hosts}) == 1
 
     simulate(scenario, WITHOUT_COUNTED_SNAPSHOTS, seed)
+
+
+@pytest.mark.parametrize("seed", [pytest.param(0, marks=pytest.mark.ci), *range(1, 8)])
+def test_a_start_applies_a_log_that_exceeds_the_budget_in_parts(seed):
+    rng = random.Random(seed)
+    value = "v" * rng.choice([20_000, 50_000])
+    keys = 2 * DATA_BYTES // len(value)
+
+    def applied_log_bytes(replica, last):
+        """Returns the size of the applied entries after the snapshot, up to the index `last`."""
+        state = replica.raft.state
+        if state.snapshot.index >= last:
+            return 0
+        return data_bytes(state.log.slice(state.snapshot.index + 1, min(last, replica.applied) + 1))
+
+    async def scenario(world):
+        leader = await start(world)
+        for number in range(keys):
+            await world.api.request(leader, "PUT", f"/v2/keys/{number}", f"value={value}")
+        assert durable_log_bytes(leader) > 3 * BUDGET_BYTES
+        last = min(host.replica.raft.state.log.durable_index for host in world.hosts)
+        for host in world.hosts:
+            host.kill()
+            host.flags["memory-limit-bytes"] = LIMIT_BYTES
+            set_sync(host, rng.choice([FAST_SECONDS, 0.005, 0.02]))
+            host.start()
+        serving = asyncio.ensure_future(world.site.until_serving())
+        while not serving.done():
+            await asyncio.sleep(0.001)
+            for replica in filter(None, (host.replica for host in world.hosts)):
+                assert applied_log_bytes(replica, last) <= BUDGET_BYTES
+        serving.result()
+        for host in world.hosts:
+            await world.api.request(host, "GET", f"/v2/keys/{keys - 1}?quorum=true")
+        assert len({host.replica.machine.digest() for host in world.hosts}) == 1
+
+    simulate(scenario, WITHOUT_COUNTED_SNAPSHOTS, seed)
