@@ -93,6 +93,14 @@ def test_any_combination_of_features_gives_valid_commands_with_their_files(seed)
             assert path.startswith(tuple(mounts.values()))
 
 
+@pytest.mark.ci
+@pytest.mark.parametrize(("tag", "serves_v2"), [("0.13.0", False), ("0.14.0", True), ("", True)])
+def test_the_last_release_gets_the_flags_that_it_needs_to_start(tag, serves_v2):
+    values = {"image": IMAGE.get("image", {}) | {"tag": tag}}
+    pod = pod_of(objects(NO_KEYS | values)["StatefulSet", "vard-http"])
+    assert ("--enable-v2=false" not in str(pod)) == serves_v2
+
+
 def test_a_service_mesh_is_told_that_the_peer_port_is_plain_tcp():
     ports = objects(NO_KEYS)["Service", "vard-http-headless"]["spec"]["ports"]
     assert {"name": "peer", "port": 2380, "appProtocol": "tcp"} in ports

@@ -14,6 +14,10 @@
 {{- else }}
 --initial-cluster=$(INITIAL_CLUSTER)
 --auto-resize
+{{- /* A rollback may change only the image, and v3's root does not protect v2 in version 0.13. */}}
+{{- if regexMatch "^v?0[.]13([^0-9]|$)" (toString .Values.image.tag) }}
+--enable-v2=false
+{{- end }}
 {{- end }}
 {{ include "vard.tuningFlags" . }}
 {{ include "vard.securityFlags" . }}
