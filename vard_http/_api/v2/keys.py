@@ -215,6 +215,12 @@ def _build_operation(method: bytes, path: bytes, form: Form, now: int) -> Operat
     return Write(command, brief and method != b"DELETE", recursive)
 
 
+def _has_comparison(body: bytes) -> bool:
+    form = Form(body, b"")
+    # A malformed parameter, such as prevValue=50%, is not among the values.
+    return any(name in (body if form.error else form.values) for name in _COMPARISONS)
+
+
 def _parse_form(method: bytes, query: bytes, content_type: bytes, body: bytes | BrokenBody) -> Form:
     """Returns the parameters of the query, and of the body if a write sent a form."""
     text = b""
@@ -230,7 +236,7 @@ def _parse_form(method: bytes, query: bytes, content_type: bytes, body: bytes | 
         # etcd ignores the form of a DELETE, which turns a comparison into a plain deletion.
         if isinstance(body, BrokenBody):
             error = body.error
-        elif not _COMPARISONS.isdisjoint(Form(body, b"").values):
+        elif _has_comparison(body):
             text = body
     form = Form(text, query)
     error = error or form.error

@@ -208,6 +208,11 @@ def test_a_comparison_in_the_form_of_a_delete_counts(form: bytes) -> None:
     assert operation(b"DELETE", b"", form) == operation(b"DELETE", form) != operation(b"DELETE")
 
 
+@pytest.mark.parametrize("form", [b"prevValue=50%", b"prevValue=a;b", b"a=b;prevIndex=3"])
+def test_a_malformed_comparison_in_the_form_of_a_delete_is_rejected(form: bytes) -> None:
+    assert error_of(b"DELETE", b"", form) == error_of(b"DELETE", form)
+
+
 @pytest.mark.parametrize("content_type", [b"", b"application/json", b"text/plain; x=y", b"bogus"])
 def test_a_value_in_the_query_replaces_other_bodies(content_type: bytes) -> None:
     written = parse_operation(
