@@ -71,13 +71,13 @@ def join_pasts(parts: Sequence[Past]) -> Past:
 def lacks_only_kubernetes(prefix: bytes, past: Past) -> bool:
     """Returns whether only parts of KUBERNETES_ROOTS lack a history, and have no recorded change.
 
-    The default exclusions overlap `/` in every cluster, also in one without Kubernetes. A `prefix`
-    that names a root itself does not count. v2 accepts it without its leading slash.
+    The default exclusions overlap `/` in every cluster, also in one without Kubernetes. Only a
+    `prefix` that is a shorter part of a root counts, because v2 has many spellings for each path.
     """
     roots = KUBERNETES_ROOTS
     changed = (*past.keys, *past.expired_keys, *(path + b"/" for path in past.directories))
     return (
-        not (b"/%b/" % prefix.strip(b"/")).startswith(roots)
+        any(root.strip(b"/")[:-1].startswith(prefix.strip(b"/")) for root in roots)
         and bool(past.unknown_prefixes)
         and all(each.startswith(roots) and each not in roots for each in past.unknown_prefixes)
         and not any(key.startswith(roots) for key in changed)

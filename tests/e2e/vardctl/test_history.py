@@ -201,7 +201,9 @@ def test_the_default_exclusions_fail_a_restore_of_all_keys_only_if_they_are_in_u
 
 
 @pytest.mark.ci
-@pytest.mark.parametrize("key", ["/registry/secrets", "registry/secrets", "registry", "/"])
+@pytest.mark.parametrize(
+    "key", ["/registry/secrets", "registry/secrets", "./registry/secrets", "registry", "/"]
+)
 def test_an_undo_of_excluded_v2_keys_fails_however_they_are_spelt(key):
     with start_server("vard") as server:
         with Client(server.endpoint.client_url) as client:
