@@ -266,11 +266,16 @@ def _member_in(config_file: Path) -> tuple[Path, str, str, str, str]:
             f"{config_file} does not list the members, because it uses discovery; give --data-dir,"
             " --name and --initial-cluster instead"
         )
-    if not (Path(config.data_dir).is_absolute() or config_file.parent.samefile(".")):
-        raise TransferError(
-            f"the data-dir of {config_file} is relative, so it depends on where the member runs;"
-            " run this command in that file's folder, or give the file an absolute data-dir"
-        )
+    directories = {"data-dir": config.data_dir}
+    if config.backup_dir and not is_url(config.backup_dir):
+        directories["backup-dir"] = config.backup_dir
+    for setting, path in directories.items():
+        if not (Path(path).is_absolute() or config_file.parent.samefile(".")):
+            raise TransferError(
+                f"the {setting} of {config_file} is relative, so it depends on where the member"
+                " runs; run this command in that file's folder, or give the file an absolute"
+                f" {setting}"
+            )
     members = (f"{name}={url}" for name, urls in config.initial_cluster.items() for url in urls)
     peer_urls = ",".join(config.initial_advertise_peer_urls)
     data_dir = Path(config.data_dir).absolute()

@@ -107,6 +107,17 @@ def test_a_file_that_is_restored_twice_reuses_no_counter(restored_once, size, tm
     assert min(second.revision, second.store.index) > used + BILLION // 2
 
 
+def test_a_relative_backup_dir_is_not_searched_in_another_folder(
+    restored_once, tmp_path, monkeypatch
+):
+    file, location, used = restored_once
+    restore = ("restore", file, *member_options(tmp_path, location.name, 1))
+    assert "is relative" in run(*restore, status=1)
+    monkeypatch.chdir(tmp_path)
+    run(*restore)
+    assert read_member(tmp_path / "second").revision > used + BILLION // 2
+
+
 def test_an_unreadable_backup_of_a_later_cluster_needs_an_explicit_bump(restored_once, tmp_path):
     file, location, _ = restored_once
     (later,) = location.glob("*.backup")
