@@ -232,6 +232,10 @@ class World:
         self.mark_time()
         error_ns = self.rng.choice([each for each in CLOCK_ERRORS_NS if abs(each) <= max_error_ns])
         wrong = [self.server, self.rng.choice([*self.cluster])] if self.cluster else [self.server]
+        if wrong[-1] is not self.server:
+            # Only the third clock reveals this error, and its member may just have been started.
+            peers = self.server._replica.peer_clocks
+            wait_until(lambda: len(peers.offsets(0)) == 2, "both other clocks have been read")
         self.clock_errors = {f"vard-http {server.name}": error_ns for server in wrong}
         now = clocks.time_ns()
         # A stored doubt is up to twice the error, around a time that is itself off by the error.
