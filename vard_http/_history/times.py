@@ -28,6 +28,7 @@ from vard_http._statemachine.mvcc.keys.keyvalue import fields_of
 from vard_http._statemachine.mvcc.keys.past import row_times
 from vard_http._statemachine.mvcc.keys.revisions import FIRST_REVISION, Revisions
 from vard_http._statemachine.mvcc.keys.stamps import is_deletion, revision_of, start_of
+from vard_http._statemachine.v2_history import USER_KEYS_PREFIX
 from vard_http._undo.moments import (
     Clocks,
     States,
@@ -72,7 +73,12 @@ async def states_of(replica: ServerReplica, query: HistoryQuery) -> States:
     others = [TimedChange(purge.last(query.api), purge.at, math.inf) for purge in history.purges]
     if query.api == V2:
         whole = States(0, replica.store.index)
-        others += [TimedChange(event.index, event.now) for event in replica.store.freeze().history]
+        # A member's own records, such as its name at a start, are made without a doubt.
+        others += [
+            TimedChange(event.index, event.now)
+            for event in replica.store.freeze().history
+            if event.path.startswith(USER_KEYS_PREFIX)
+        ]
         others += await complete_since(replica)
         parts = _table_times(replica, V2)
     else:

@@ -559,6 +559,29 @@ def test_a_wrong_clock_that_left_no_disorder_misleads_no_undo(first_seed, tmp_pa
     assert tally["asked"]
 
 
+@pytest.mark.ci
+def test_a_start_with_a_wrong_clock_misleads_no_undo(tmp_path):
+    """A member publishes its name before it has compared its clock, so that time has no doubt."""
+    with pytest.MonkeyPatch.context() as monkeypatch, ExitStack() as resources:
+        world = World(0, monkeypatch, tmp_path, resources)
+        world.offset_ns += 2 * DAY
+        wrong = world.server = world.cluster.followers[0]
+        world.clock_errors = {f"vard-http {wrong.name}": -DAY}
+        world.wrong_periods.append(range(clocks.time_ns() - DAY, clocks.time_ns() + DAY))
+        world.put(2, ["/app/good"])
+        world.remember(2)
+        world.put(2, ["/app/good", "/app/bad"])
+        wrong.stop()
+        wrong.start()
+        world.correct_clock()
+        world.offset_ns += 2 * DAY
+        wrong.stop()
+        world.server = world.cluster.leader
+        peers = world.server._replica.peer_clocks
+        wait_until(lambda: len(peers.offsets(0)) == 1, "the wrong clock is forgotten")
+        check_undo(world, world.moments[-1], Selection("/app", "-r"), Counter(), time_share=1)
+
+
 @seeds
 def test_an_undo_from_a_standby_that_lags_never_guesses(first_seed, tmp_path):
     tally = Counter()
