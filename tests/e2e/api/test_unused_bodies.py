@@ -30,5 +30,14 @@ def test_a_body_that_would_be_lost_gets_status_400(http_server):
             assert response.status == 400
             assert b"not a form" in response.body
         assert send("DELETE", "", {"Content-Type": FORM}, b"prevValue=other").status == 412
+        for headers, body in (
+            (JSON, b'{"prevValue": "other"}'),
+            ({"Content-Type": FORM}, b'{"prevIndex": 1}'),
+            ({"Content-Type": "multipart/form-data; boundary=b"}, b'--b\r\nname="prevValue"'),
+            ({}, b"prevValue=other"),
+        ):
+            response = send("DELETE", "", headers, body)
+            assert response.status == 400
+            assert b"not a form" in response.body
         assert b'"value":"old"' in send("GET").body
         assert send("PUT", "", JSON, b"").status == 200

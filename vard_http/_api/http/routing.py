@@ -138,7 +138,7 @@ def redirect(method: bytes, cleaned: bytes, query: bytes) -> Response:
 def body_limit(route: Route, method: bytes, content_type: bytes) -> int:
     """Returns how many bytes of the body a handler may get, or 0 if it ignores the body."""
     is_keys = route.handler is serve_keys
-    if is_keys and wants_form(method, content_type):
+    if is_keys and (method == b"DELETE" or wants_form(method, content_type)):
         return route.max_body
     if method not in (b"PUT", b"POST"):
         return 0

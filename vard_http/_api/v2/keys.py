@@ -3,6 +3,7 @@
 import contextlib
 from collections.abc import Hashable
 from typing import Final, final
+from urllib.parse import unquote_to_bytes
 
 import msgspec
 
@@ -71,6 +72,7 @@ _PARAMETERS: Final = frozenset(
     b" recursive sorted quorum wait waitIndex stream".split()
 )
 _UNUSED_BODY: Final = b"the body is not a form: send value=... as " + FORM_MEDIA_TYPE
+_UNREAD_COMPARISON: Final = 'the body is not a form: send "prevValue" or "prevIndex" in the query'
 _UNUSED_COMPARISON: Final = b'"prevValue" and "prevIndex" cannot be used when creating a key'
 
 
@@ -215,16 +217,17 @@ def _build_operation(method: bytes, path: bytes, form: Form, now: int) -> Operat
     return Write(command, brief and method != b"DELETE", recursive)
 
 
-def _has_comparison(body: bytes) -> bool:
-    form = Form(body, b"")
-    # A malformed parameter, such as prevValue=50%, is not among the values.
-    return any(name in (body if form.error else form.values) for name in _COMPARISONS)
+def _names_comparison(body: bytes) -> bool:
+    """Returns whether a body of any format, even a malformed one, may hold a comparison."""
+    decoded = unquote_to_bytes(body)
+    return any(name in decoded for name in _COMPARISONS)
 
 
 def _parse_form(method: bytes, query: bytes, content_type: bytes, body: bytes | BrokenBody) -> Form:
     """Returns the parameters of the query, and of the body if a write sent a form."""
     text = b""
     error = None
+    needs_comparison = False
     if method in (b"PUT", b"POST"):
         media_type, error = check_media_type(content_type)
         if media_type == FORM_MEDIA_TYPE:
@@ -232,14 +235,17 @@ def _parse_form(method: bytes, query: bytes, content_type: bytes, body: bytes | 
                 error = body.error
             else:
                 text = body
-    elif wants_form(method, content_type):
-        # etcd ignores the form of a DELETE, which turns a comparison into a plain deletion.
+    elif method == b"DELETE" and body != b"":
+        # etcd ignores the body of a DELETE, which turns a comparison into a plain deletion.
         if isinstance(body, BrokenBody):
             error = body.error
-        elif _has_comparison(body):
-            text = body
+        elif _names_comparison(body):
+            text = body if wants_form(method, content_type) else b""
+            needs_comparison = True
     form = Form(text, query)
     error = error or form.error
+    if needs_comparison and _COMPARISONS.isdisjoint(form.values):
+        error = error or _UNREAD_COMPARISON
     if error:
         raise StoreError(errors.INVALID_FORM, error.encode(), 0)
     return form
