@@ -98,10 +98,12 @@ async def damaged_directory(world, host, rng):
 
 
 def bump_arguments(world, content):
-    """Also tells the oracle of the state that they lead to. An unused store gets the index 1."""
+    """Also tells the oracle of the states that they lead to. An unused store gets the index 1."""
     for step in world.v3.at(content.v3_index):
         state = v3.bumped(step.state, step.state.latest.number + BUMP)
         world.v3.add(content.v3_index or 1, Step(state, step))
+    for step in world.v2.at(content.store.index):
+        world.v2.add(content.store.index + BUMP, step)
     return "--bump-revision", BUMP, "--mark-compacted"
 
 

@@ -27,7 +27,7 @@ async def watch_by_websocket(host, token):
         raise Failed(repr(error)) from None
     with closing(transport):
         call = _WatchCall(reader, transport)
-        await call.shake_hands(token)
+        await call.shake_hands(host.address, token)
         if host.member is not member:
             raise Failed("the member has restarted")
         yield call
@@ -40,9 +40,9 @@ class _WatchCall:
         self._connection = WSConnection(ConnectionType.CLIENT)
         self._events = deque()
 
-    async def shake_hands(self, token):
+    async def shake_hands(self, address, token):
         protocols = ["Bearer", token] if token else []
-        self._write(Request("member", "/v3/watch", subprotocols=protocols))
+        self._write(Request(address, "/v3/watch", subprotocols=protocols))
         if not isinstance(event := await self._next_event(), AcceptConnection):
             raise Failed(f"{event}")
 
