@@ -276,8 +276,8 @@ async def test_a_needed_body_gets_100_continue(client: Client) -> None:
 
 
 async def test_an_unneeded_body_gets_no_100_continue(client: Client) -> None:
-    client.send(request_bytes("DELETE", KEY, {"Expect": "100-continue", "Content-Length": "7"}))
-    response = (await client.responses("DELETE"))[0]
+    client.send(request_bytes("GET", KEY, {"Expect": "100-continue", "Content-Length": "7"}))
+    response = (await client.responses("GET"))[0]
     assert response.status == 404
     assert response.head.get("Connection") == "close"
     assert client.transport.ended
