@@ -13,6 +13,7 @@ import pytest
 from tests.harness.paths import DOCS
 from tests.harness.servers.cluster import Cluster, running_cluster
 from tests.harness.servers.processes import Kind, Server, etcd_release
+from tests.harness.waiting import wait_until
 from vard_http.client.v3 import Client
 
 pytestmark = pytest.mark.ci
@@ -96,6 +97,8 @@ def test_the_programs_survive_the_death_of_the_leader(cluster: Cluster, run: Run
     killed = cluster.leader()
     with Client(killed.endpoint.client_url, timeout=REQUEST_TIMEOUT_SECONDS) as client:
         assert set(client.sync()) == set(urls)
+        # A campaign fails if its first request gets no response, as during etcd's election.
+        wait_until(lambda: len(list(client.range("/worker/"))) == 2, "the second candidate")
         killed.kill()
         with client.watch("/done") as done:
             assert next(done).kv.revision < next(done).kv.revision
