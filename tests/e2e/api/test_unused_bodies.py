@@ -36,8 +36,9 @@ def test_a_body_that_would_be_lost_gets_status_400(http_server):
             ({"Content-Type": "multipart/form-data; boundary=b"}, b'--b\r\nname="prevValue"'),
             ({}, b"prevValue=other"),
         ):
-            response = send("DELETE", "", headers, body)
-            assert response.status == 400
-            assert b"not a form" in response.body
+            for query in ("", "?prevIndex=0", "?prevValue=old"):
+                response = send("DELETE", query, headers, body)
+                assert response.status == 400
+                assert b"not a form" in response.body
         assert b'"value":"old"' in send("GET").body
         assert send("PUT", "", JSON, b"").status == 200

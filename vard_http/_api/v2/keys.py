@@ -227,7 +227,6 @@ def _parse_form(method: bytes, query: bytes, content_type: bytes, body: bytes | 
     """Returns the parameters of the query, and of the body if a write sent a form."""
     text = b""
     error = None
-    needs_comparison = False
     if method in (b"PUT", b"POST"):
         media_type, error = check_media_type(content_type)
         if media_type == FORM_MEDIA_TYPE:
@@ -241,11 +240,11 @@ def _parse_form(method: bytes, query: bytes, content_type: bytes, body: bytes | 
             error = body.error
         elif _names_comparison(body):
             text = body if wants_form(method, content_type) else b""
-            needs_comparison = True
+            own = Form(text, b"")
+            if _COMPARISONS.isdisjoint(own.values):
+                error = own.error or _UNREAD_COMPARISON
     form = Form(text, query)
     error = error or form.error
-    if needs_comparison and _COMPARISONS.isdisjoint(form.values):
-        error = error or _UNREAD_COMPARISON
     if error:
         raise StoreError(errors.INVALID_FORM, error.encode(), 0)
     return form

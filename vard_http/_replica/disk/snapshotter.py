@@ -175,6 +175,7 @@ class Snapshotter:
         self._is_urgent = False
         """The value of `is_log_full` at the start of the slice."""
         self._recovered_index = context.raft.state.log.last_index
+        """The log that the start has read ends here."""
         self._update_budget()
 
     def _update_budget(self) -> None:
