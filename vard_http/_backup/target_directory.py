@@ -5,7 +5,6 @@ inside, because a mount point cannot be replaced and its parent may be read-only
 """
 
 import os
-import shutil
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -27,16 +26,14 @@ _LOST_AND_FOUND: Final = "lost+found"
 """mkfs.ext4 creates this directory at the root of a file system."""
 
 
-def prepare_target(data_dir: Path) -> None:
+def check_target(data_dir: Path) -> None:
     """Raises TransferError unless `data_dir` is missing or empty.
 
-    The temporary directories of a command that was killed do not count, and are deleted. Raises
-    StorageError if SQLite is too old to create a database there.
+    The temporary files of other commands do not count. Raises StorageError if SQLite is too old to
+    create a database there.
     """
     require_sqlite()
     _require_vacant(data_dir)
-    for leftover in filter(Path.is_dir, data_dir.glob(SCRATCH_PATTERN)):
-        shutil.rmtree(leftover)
 
 
 def scratch_parent(data_dir: Path | None) -> Path | None:

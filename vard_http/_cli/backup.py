@@ -42,7 +42,7 @@ from vard_http._backup.restore_options import restore_options
 from vard_http._backup.salvage import salvage_member
 from vard_http._backup.status import print_status
 from vard_http._backup.stopped_member import read_member
-from vard_http._backup.target_directory import prepare_target
+from vard_http._backup.target_directory import check_target
 from vard_http._command_line.json_output import json_option
 from vard_http._command_line.spellings import connection_option
 from vard_http._config import ConfigError, load
@@ -230,7 +230,7 @@ def restore(
     if config_file is not None:
         data_dir, name, initial_cluster, peer_urls, backup_dir = _member_in(config_file)
     data_dir = data_dir or Path(f"{name}.vard")
-    prepare_target(data_dir)
+    check_target(data_dir)
     tune_allocation()
     identities = Identities(identity_files)
     location, stored = _locate(file)
@@ -399,7 +399,7 @@ def import_(
     if data_dirs and into and not (source_url or target_url):
         if wal_dirs and len(wal_dirs) != len(data_dirs):
             raise click.UsageError("give one --wal-dir for each --data-dir, or none")
-        prepare_target(into)
+        check_target(into)
         tune_allocation()
         with ExitStack() as locks:
             directories = [

@@ -14,6 +14,7 @@ from vard_http._backup.stopped_member import read_member
 from vard_http._statemachine import ServerMachine
 from vard_http._statemachine.members import read_cluster
 from vard_http._statemachine.mvcc.log.apply import V3Applier
+from vard_http._util.files import scratch_directory
 
 BUMP = ("--bump-revision", "1000", "--mark-compacted")
 
@@ -85,15 +86,22 @@ def test_a_bump_beyond_the_range_of_revisions_is_rejected(snapshot):
     assert "too large" in run("restore", snapshot, *bump, status=1)
 
 
-def test_an_empty_volume_is_filled_and_cleared_of_a_killed_restore(snapshot):
+def test_an_empty_volume_is_filled_in_place(snapshot):
     volume = Path("volume")
     (volume / "lost+found").mkdir(parents=True)
-    (volume / ".vard-http.killed.partial").mkdir()
     inode = volume.stat().st_ino
     run("restore", snapshot, "--data-dir", volume)
     assert volume.stat().st_ino == inode
     assert [path.name for path in volume.iterdir() if path.is_dir()] == ["lost+found"]
     assert v3_state(volume)[2] == 3
+
+
+def test_a_restore_leaves_the_files_of_a_running_one_alone(snapshot):
+    volume = Path("volume")
+    volume.mkdir()
+    with scratch_directory(volume) as in_use:
+        run("restore", snapshot, "--data-dir", volume)
+        assert in_use.is_dir()
 
 
 def test_the_backup_of_a_cluster_that_started_empty_is_not_taken_silently(snapshot):
