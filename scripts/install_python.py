@@ -10,8 +10,8 @@ from rattler import VirtualPackage, install, solve
 
 
 async def main(version: str, folder: str) -> None:
-    # python-gil rules out the free-threaded build, for which few libraries have wheels.
-    packages = [f"python={version}", "python-gil"]
+    # This ABI rules out the free-threaded build, for which few libraries have wheels.
+    packages = [f"python={version}", f"python_abi * *_cp{version.replace('.', '')}"]
     records = await solve(["conda-forge"], packages, virtual_packages=VirtualPackage.detect())
     await install(records, folder, show_progress=False)
 
