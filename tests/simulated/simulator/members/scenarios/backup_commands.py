@@ -209,7 +209,8 @@ def _check_occupied(world, host, file):
     _require_refusal("salvage", host.directory / "new", "--data-dir", host.directory)
     require(host.image == image, "intact_data_is_kept", "a command has changed the directory")
     volume = new_path(world).parent
-    write_image(volume, {"lost+found/kept": b"", ".vard-http.1.partial/vard.db": b""})
+    of_killed_restore = {".vard-http.1.partial": b"", ".vard-http.1.d.partial/vard.db": b""}
+    write_image(volume, {"lost+found/kept": b"", **of_killed_restore})
     run_command("restore", "--bump-revision=0", file, "--data-dir", volume)
     names = sorted(map(str, read_image(volume)))
     require(names == ["lost+found/kept", "vard.db"], "restores_are_exact", names)
