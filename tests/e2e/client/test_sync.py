@@ -30,10 +30,9 @@ print(*sorted(name for name in sys.modules if name.startswith("vard_http.")
 
 
 def test_the_client_imports_no_library_but_h11() -> None:
-    bare = subprocess.check_output(
-        [sys.executable, "-c", "import sys; print(*{each.split('.')[0] for each in sys.modules})"],
-        text=True,
-    )
+    # Since Python 3.15, traceback loads a generated module that `stdlib_module_names` lacks.
+    baseline = "import sys, traceback; print(*{each.split('.')[0] for each in sys.modules})"
+    bare = subprocess.check_output([sys.executable, "-c", baseline], text=True)
     loaded = subprocess.check_output([sys.executable, "-c", IMPORTS, bare], text=True)
     assert loaded == "h11 vard_http\n\n"
 
