@@ -6,11 +6,12 @@ inside, because a mount point cannot be replaced and its parent may be read-only
 
 import os
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Final
 
 from vard_http._backup.errors import TransferError
+from vard_http._storage.lock import LOCK_FILE, DirectoryLock
 from vard_http._storage.opening import DATABASE
 from vard_http._storage.sql import require_sqlite
 from vard_http._util.files import (
@@ -22,8 +23,8 @@ from vard_http._util.files import (
 from vard_http._util.formatting import summarize_paths
 from vard_http._util.system import may_manage_all_files
 
-_LOST_AND_FOUND: Final = "lost+found"
-"""mkfs.ext4 creates this directory at the root of a file system."""
+_NO_DATA: Final = ("lost+found", LOCK_FILE)
+"""mkfs.ext4 creates the first at the root of a file system. A failed restore can leave LOCK."""
 
 
 def check_target(data_dir: Path) -> None:
@@ -48,11 +49,15 @@ def staged_directory(data_dir: Path) -> Iterator[Path]:
     """Yields an empty directory, whose database becomes that of `data_dir` when the block ends.
 
     The block must close the database. If the block raises, `data_dir` is left as it was. Raises
-    TransferError and OSError.
+    TransferError, StorageError and OSError.
     """
     _require_vacant(data_dir)
-    with staged_database(data_dir) as staging:
+    existed = data_dir.is_dir()
+    with ExitStack() as locks, staged_database(data_dir) as staging:
         yield staging
+        if existed:
+            # The rename would replace a database that another process creates after the check.
+            locks.callback(DirectoryLock(data_dir).release)
         _require_vacant(data_dir)
 
 
@@ -67,8 +72,6 @@ def staged_database(data_dir: Path) -> Iterator[Path]:
         _chown_to_parent_owner(staging)
         fsync_directory(staging)
         if existed:
-            # Moving the lock file too would take a second step, at which a failure could leave a
-            # directory that is neither empty nor a member's.
             (staging / DATABASE).rename(data_dir / DATABASE)
             fsync_directory(data_dir)
         else:
@@ -84,7 +87,7 @@ def _require_vacant(data_dir: Path) -> None:
     names = sorted(
         os.fsencode(path.name)
         for path in data_dir.iterdir()
-        if path.name != _LOST_AND_FOUND and not path.match(SCRATCH_PATTERN)
+        if path.name not in _NO_DATA and not path.match(SCRATCH_PATTERN)
     )
     if names:
         # Runbooks for etcd empty a data directory by removing member/.

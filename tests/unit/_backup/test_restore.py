@@ -9,11 +9,13 @@ from tests.harness.in_process.v3_rows import MemoryRows
 from tests.harness.samples.backup_content import sample_content
 from tests.harness.samples.etcd_files import write_file
 from tests.harness.servers.transfers import run
+from vard_http._backup import target_directory
 from vard_http._backup.archive import write_archive
 from vard_http._backup.stopped_member import read_member
 from vard_http._statemachine import ServerMachine
 from vard_http._statemachine.members import read_cluster
 from vard_http._statemachine.mvcc.log.apply import V3Applier
+from vard_http._storage.lock import DirectoryLock
 from vard_http._util.files import scratch_directory
 
 BUMP = ("--bump-revision", "1000", "--mark-compacted")
@@ -102,6 +104,28 @@ def test_a_restore_leaves_the_files_of_a_running_one_alone(snapshot):
     with scratch_directory(volume) as in_use:
         run("restore", snapshot, "--data-dir", volume)
         assert in_use.is_dir()
+
+
+def test_of_two_restores_that_end_together_only_one_succeeds(snapshot, monkeypatch):
+    def restore_again(_staging):
+        monkeypatch.setattr(target_directory, "fsync_directory", lambda _: None)
+        assert "is in use" in run("restore", snapshot, "--data-dir", volume, *BUMP, status=1)
+
+    volume = Path("volume")
+    volume.mkdir()
+    monkeypatch.setattr(target_directory, "fsync_directory", restore_again)
+    run("restore", snapshot, "--data-dir", volume, "--bump-revision=0")
+    assert v3_state(volume)[0] == 5
+
+
+def test_a_lock_file_stops_a_restore_only_while_it_is_held(snapshot):
+    volume = Path("volume")
+    volume.mkdir()
+    lock = DirectoryLock(volume)
+    assert "is in use" in run("restore", snapshot, "--data-dir", volume, status=1)
+    lock.release()
+    run("restore", snapshot, "--data-dir", volume)
+    assert v3_state(volume)[2] == 3
 
 
 def test_the_backup_of_a_cluster_that_started_empty_is_not_taken_silently(snapshot):
