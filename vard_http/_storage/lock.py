@@ -22,7 +22,8 @@ class DirectoryLock:
 
     def __init__(self, data_dir: Path) -> None:
         """Takes the lock. Raises StorageError if it is held, even by this process."""
-        self._fd = open_or_create(data_dir / LOCK_FILE, os.O_RDWR)
+        # With a symbolic link, the directory's owner could make root overwrite any file.
+        self._fd = open_or_create(data_dir / LOCK_FILE, os.O_RDWR | os.O_NOFOLLOW)
         try:
             fcntl.flock(self._fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:

@@ -14,7 +14,7 @@ from tests.harness.servers.repairs import force, wait_for_log
 from tests.harness.servers.transfers import run
 from tests.harness.waiting import wait_until
 from vard_http._storage import set_aside
-from vard_http._storage.lock import DirectoryLock
+from vard_http._util.files import create_file
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
 
@@ -103,5 +103,5 @@ def test_an_existing_file_is_not_given_away(link, tmp_path):
     os.chown(tmp_path, *SERVICE)
     (tmp_path / "of-root").touch()
     link(tmp_path / "of-root", tmp_path / "LOCK")
-    DirectoryLock(tmp_path).release()
+    create_file(tmp_path / "LOCK")
     assert owner(tmp_path / "of-root") == (0, 0)

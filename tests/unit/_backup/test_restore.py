@@ -128,6 +128,15 @@ def test_a_lock_file_stops_a_restore_only_while_it_is_held(snapshot):
     assert v3_state(volume)[2] == 3
 
 
+def test_a_restore_does_not_write_through_a_link_in_place_of_the_lock_file(snapshot):
+    other = Path("other").absolute()
+    other.write_text("kept")
+    Path("volume").mkdir()
+    Path("volume/LOCK").symlink_to(other)
+    assert "volume/LOCK" in run("restore", snapshot, "--data-dir", "volume", status=1)
+    assert other.read_text() == "kept"
+
+
 def test_the_backup_of_a_cluster_that_started_empty_is_not_taken_silently(snapshot):
     Path("location").mkdir()
     content = sample_content()
