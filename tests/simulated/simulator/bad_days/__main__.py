@@ -39,7 +39,7 @@ def main():
     counts = Counter()
     play_one(first[0])  # The workers inherit its imports, and the collector skips their objects.
     gc.freeze()
-    with multiprocessing.Pool(arguments.jobs, maxtasksperchild=200) as pool:
+    with multiprocessing.get_context("fork").Pool(arguments.jobs, maxtasksperchild=200) as pool:
         play_all = partial(pool.imap, play_one)
         for days, depth in ((first, arguments.depth), (sampled, 0)):
             for day, outcome in enumerate_days(days, depth, play_all):
