@@ -42,6 +42,7 @@ from tests.harness.waiting import wait_until
 from vard_http._backup.archive import read_backup
 from vard_http._migration.execution import CONCURRENT_REQUESTS
 from vard_http._statemachine.v2 import Node
+from vard_http._util.files import SCRATCH_PATTERN
 
 
 @pytest.fixture
@@ -160,7 +161,7 @@ def test_a_kill_halfway_leaves_nothing_under_the_final_name(
         arguments = ("restore", tmp_path / "whole", "--data-dir", final)
 
     def has_temporary_file() -> bool:
-        return any(output.glob(".final.*"))
+        return any(output.glob(SCRATCH_PATTERN))
 
     def killed_halfway() -> bool:
         shutil.rmtree(output, ignore_errors=True)
