@@ -3,6 +3,7 @@
 import random
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, suppress
+from functools import partial
 from json import JSONDecodeError
 from typing import NamedTuple
 
@@ -18,7 +19,7 @@ from tests.harness.servers.processes import ServerDied
 from tests.harness.waiting import wait_until
 from vard_http._util.memory_limit import MemoryLimit
 
-pytestmark = pytest.mark.timeout(1800)
+pytestmark = pytest.mark.timeout(3600)
 
 MAX_KEYS = 5000
 CATCH_UP_SECONDS = 600
@@ -84,15 +85,25 @@ def assert_alive(servers):
 
 
 def write_all(case, servers, numbers, deletions):
+    """Repeats each write until it succeeds. Fails if none at all succeeds for a long time.
+
+    Overload rejects writes by chance, so a deadline for each would measure the machine's speed.
+    """
+    written = set()
+
     def write(number):
         is_deletion = random.Random(number).random() < deletions
         value = None if is_deletion else str(number).ljust(case.value_bytes, "v")
 
-        def succeeds():
+        def has_progressed(count):
             assert_alive(servers)
-            return send(case, servers[number % len(servers)], number, value)
+            if send(case, servers[number % len(servers)], number, value):
+                written.add(number)
+            return len(written) > count
 
-        wait_until(succeeds, "a write", CATCH_UP_SECONDS, interval=RETRY_SECONDS)
+        while number not in written:
+            progress = partial(has_progressed, len(written))
+            wait_until(progress, "any write succeeds", CATCH_UP_SECONDS, interval=RETRY_SECONDS)
 
     with ThreadPoolExecutor(case.clients) as pool:
         list(pool.map(write, numbers))
