@@ -1,8 +1,7 @@
 """Lists the checks of a release, in the order in which they run.
 
 Steps that change files come before those that read these files, so that one pass is enough.
-The whole list takes about seven hours on two cores. The nightly workflow runs the random checks for
-longer.
+The nightly workflow runs the random checks for longer.
 """
 
 import os
