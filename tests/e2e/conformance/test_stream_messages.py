@@ -88,7 +88,7 @@ def distance(message, kv):
 async def describe_watch(messages, event_count):
     described = Counter()
     while event_count > 0:
-        message = await anext(messages)
+        message = await asyncio.wait_for(anext(messages), TIMEOUT_SECONDS)
         events = message["events"]
         event_count -= len(events)
         reported = [
@@ -210,6 +210,5 @@ async def test_each_of_many_watches_on_a_stream_gets_the_messages_of_a_lone_one_
     """So many would overflow the stream's buffer in etcd, which then merges their revisions."""
     etcd, vard = servers
     count = 200  # IDs from 128 on take one more byte.
-    async with asyncio.timeout(TIMEOUT_SECONDS):
-        expected = await watches_on_one_stream(etcd, seed, transport, 1)
-        assert await watches_on_one_stream(vard, seed, transport, count) == expected * count
+    expected = await watches_on_one_stream(etcd, seed, transport, 1)
+    assert await watches_on_one_stream(vard, seed, transport, count) == expected * count

@@ -97,7 +97,7 @@ def type_into(shell: str, lines: list[str], member: Server, directory: Path) -> 
         env=environment,
         cwd=directory,
         capture_output=True,
-        timeout=TIMEOUT_SECONDS,
+        timeout=TIMEOUT_SECONDS * len(lines),
         check=False,
     )
 
