@@ -76,6 +76,11 @@ class Cluster:
     async def wait_until_applied(self) -> None:
         await until(lambda: len({replica.applied for replica in self.replicas}) == 1)
 
+    async def is_due(self, checker: HashCheck) -> bool:
+        """Asks `checker` once the leader is ready. A pause of this process suspends it briefly."""
+        await until(lambda: self.leader.is_ready_leader)
+        return checker.is_due()
+
     @property
     def alarmed(self) -> set[int]:
         return self.leader.v3.store.alarms.members(pb.AlarmType.CORRUPT)
@@ -291,11 +296,11 @@ async def test_each_trigger_makes_one_check_due(
 
     async def due_once() -> None:
         clock.ahead += 600
-        assert checker.is_due()
+        assert await cluster.is_due(checker)
         await checker.check()
         clock.ahead += 600
-        assert not checker.is_due()
-        assert not never.is_due()
+        assert not await cluster.is_due(checker)
+        assert not await cluster.is_due(never)
 
     await due_once()
     cluster.leader.transport.connected_at += 1  # The members have reconnected.
@@ -310,9 +315,9 @@ async def test_each_trigger_makes_one_check_due(
     await due_once()
     await hourly.check()
     clock.ahead += 3000
-    assert not hourly.is_due()
+    assert not await cluster.is_due(hourly)
     clock.ahead += 600
-    assert hourly.is_due()
+    assert await cluster.is_due(hourly)
 
 
 async def test_after_a_long_check_compactions_wait_nine_times_as_long(
@@ -328,9 +333,9 @@ async def test_after_a_long_check_compactions_wait_nine_times_as_long(
     await cluster.checker.check()
     await cluster.compact()
     cluster.clock.ahead += 600
-    assert not cluster.checker.is_due()
+    assert not await cluster.is_due(cluster.checker)
     cluster.clock.ahead += 600
-    assert cluster.checker.is_due()
+    assert await cluster.is_due(cluster.checker)
 
 
 @pytest.mark.ci
