@@ -9,7 +9,6 @@ SKIPPED_SCENARIOS = {"v2v3": "--v2-data replaces this mode, with another key lay
 
 V2_DEPARTURES: Mapping[str, Mapping[int, str]] = {
     "cors": dict.fromkeys((2, 6), "a site that --cors does not list is refused"),
-    "cas": dict.fromkeys((15, 16), "a creation with a comparison is rejected"),
     "watch-history": {
         **dict.fromkeys((28, 29), "the deletion of /d is no event for /dd"),
         **dict.fromkeys((39, 40), "quorum=true does not turn a watch into a read"),
@@ -21,10 +20,8 @@ V2_REPLACED_FORMS: Mapping[str, Mapping[int, str]] = {
     "content-types": dict.fromkeys((*range(4, 9), *range(13, 19), 20), "value="),
     "form-parsing": dict.fromkeys((10, 13, 16, 17), "value="),
     "query-vs-body": {12: ""},
-    "cas": {27: "value=v&prevExist=false"},
-    "in-order": {8: "value=d&prevExist=true"},
 }
-"""Lists the writes whose body or comparison etcd ignores, and vard_http does not.
+"""Lists the writes whose body etcd ignores, and vard_http does not.
 
 Later steps depend on them, so each is sent with this form, which is what etcd has made of it.
 """

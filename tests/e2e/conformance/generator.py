@@ -24,12 +24,6 @@ _QUERY_VALUE = (b"value", b"query")
 """Without this, vard_http rejects a body that is no form, where etcd stores an empty value."""
 
 
-def _without_creation(parameters: list[Parameter]) -> list[Parameter]:
-    """Leaves out prevExist=false, which vard_http rejects beside a comparison."""
-    creations = {(b"prevExist", word) for word in words.FALSE_WORDS}
-    return [parameter for parameter in parameters if parameter not in creations]
-
-
 class Generator:
     """Draws steps with fixed weights. The runner keeps `observed` up to date."""
 
@@ -92,6 +86,8 @@ class Generator:
             *self.choose.common(),
             *self.choose.boolean(b"dir", 0.1),
         ]
+        if self.random.random() < 0.1:
+            parameters += self.choose.comparisons(b"")
         return self._write(category, "PUT", parameters)
 
     def _update(self, category: str) -> Step:
@@ -109,7 +105,7 @@ class Generator:
         parameters += self.choose.boolean(b"prevExist", 0.15, 0.03) + self.choose.boolean(
             b"dir", 0.05
         )
-        return draft.spread(_without_creation(parameters), self.random).to_step()
+        return draft.spread(parameters, self.random).to_step()
 
     def _make_directory(self, category: str) -> Step:
         parameters = [(b"dir", self.random.choice(words.TRUE_WORDS)), *self.choose.common()]
@@ -124,6 +120,8 @@ class Generator:
             *self.choose.common(),
             *self.choose.boolean(b"dir", 0.1),
         ]
+        if self.random.random() < 0.1:
+            parameters += self.choose.comparisons(b"")
         return self._write(category, "POST", parameters, files=False)
 
     def _refresh(self, category: str) -> Step:
@@ -135,7 +133,7 @@ class Generator:
             parameters.append((b"value", self.choose.value()))
         parameters += self.choose.boolean(b"prevExist", 0.35) + self.choose.boolean(b"dir", 0.05)
         if self.random.random() < 0.2:
-            parameters = _without_creation(parameters) + self.choose.comparisons(draft.key)
+            parameters += self.choose.comparisons(draft.key)
         return draft.spread(parameters, self.random).to_step()
 
     def _get(self, category: str) -> Step:

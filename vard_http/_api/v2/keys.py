@@ -73,7 +73,6 @@ _PARAMETERS: Final = frozenset(
 )
 _UNUSED_BODY: Final = b"the body is not a form: send value=... as " + FORM_MEDIA_TYPE
 _UNREAD_COMPARISON: Final = 'the body is not a form: send "prevValue" or "prevIndex" in the query'
-_UNUSED_COMPARISON: Final = b'"prevValue" and "prevIndex" cannot be used when creating a key'
 
 
 def wants_form(method: bytes, content_type: bytes) -> bool:
@@ -194,9 +193,6 @@ def _build_operation(method: bytes, path: bytes, form: Form, now: int) -> Operat
             return Watch(path, recursive, stream, since)
         return Get(path, recursive, in_order, quorum and method == b"GET")
     value = form.values.get(b"value", b"")
-    creates = method == b"POST" or (method == b"PUT" and prev_exist is False)
-    if creates and (prev_index or prev_value):
-        raise StoreError(errors.INVALID_FIELD, _UNUSED_COMPARISON, 0)
     command: Command
     if method == b"POST":
         # True makes the store append a unique, ordered name to the path.
@@ -207,6 +203,7 @@ def _build_operation(method: bytes, path: bytes, form: Form, now: int) -> Operat
         else:
             command = store.Delete(now, path, directory, recursive)
     elif prev_exist is False:
+        # A comparison is ignored. libkv's lock sends one that is left from its last attempt.
         command = store.Create(now, path, value, directory, False, expires)
     elif prev_index or prev_value:
         command = store.CompareAndSwap(now, path, value, prev_value, prev_index, expires, refresh)

@@ -240,12 +240,10 @@ def test_a_body_that_would_be_lost_is_rejected(
         assert parse_operation(request, body, NOW) == operation(method, complete)
 
 
-@pytest.mark.parametrize("comparison", [b"prevValue=o", b"prevIndex=3"])
+@pytest.mark.parametrize("comparison", [b"prevValue=o", b"prevIndex=18446744073709551615"])
 @pytest.mark.parametrize(("method", "query"), [(b"PUT", b"prevExist=false"), (b"POST", b"")])
-def test_a_creation_takes_no_comparison(method: bytes, query: bytes, comparison: bytes) -> None:
-    code, cause, _ = error_of(method, query, comparison)
-    assert code == 209
-    assert b"when creating a key" in cause
+def test_a_creation_ignores_a_comparison(method: bytes, query: bytes, comparison: bytes) -> None:
+    assert operation(method, query, comparison) == operation(method, query)
 
 
 @pytest.mark.parametrize(
