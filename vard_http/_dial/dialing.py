@@ -14,7 +14,7 @@ import socket
 import ssl
 from collections import deque
 from collections.abc import Callable, Iterable
-from typing import Any, Final
+from typing import Any, Final, Protocol, runtime_checkable
 from urllib.parse import SplitResult, unquote, urlsplit
 
 from vard_http._util import system
@@ -28,14 +28,22 @@ KEEPALIVE: Final = system.keepalive_options(idle_seconds=10, interval_seconds=5,
 type _AddressInfo = tuple[socket.AddressFamily, socket.SocketKind, int, str, Any]
 
 
-async def create_connection[Protocol: asyncio.Protocol](
-    make_protocol: Callable[[], Protocol],
+@runtime_checkable
+class WatchingContext(Protocol):
+    """Is a TLS context that may end a connection later, as when its certificate is revoked."""
+
+    def watch(self, connection: asyncio.Transport) -> None:
+        """Takes a connection that has completed its handshake with this context."""
+
+
+async def create_connection[P: asyncio.Protocol](
+    make_protocol: Callable[[], P],
     host: str,
     port: int,
     tls: ssl.SSLContext | None,
     tcp_timeout: float | None = None,
     options: Iterable[tuple[int, int, int]] = (),
-) -> tuple[asyncio.Transport, Protocol]:
+) -> tuple[asyncio.Transport, P]:
     """Does what the event loop's method of this name does, on a socket from `connect`.
 
     `tcp_timeout` limits the time between name resolution and the TLS handshake. Each of `options`
@@ -47,12 +55,17 @@ async def create_connection[Protocol: asyncio.Protocol](
     for option in options:
         with contextlib.suppress(OSError):  # The connection works without it.
             connection.setsockopt(*option)
-    return await asyncio.get_running_loop().create_connection(
+    transport, protocol = await asyncio.get_running_loop().create_connection(
         make_protocol,
         sock=connection,
         ssl=tls,
         server_hostname=None if tls is None else without_zone(host),
     )
+    # `tls` itself may only stand for the context that the session has.
+    session = tls and transport.get_extra_info("ssl_object")
+    if session and isinstance(session.context, WatchingContext):
+        session.context.watch(transport)
+    return transport, protocol
 
 
 def split_url(url: str) -> SplitResult:

@@ -1,5 +1,6 @@
 """Builds ssl contexts that follow etcd's rules, and reports why a handshake failed."""
 
+import asyncio
 import contextlib
 import os
 import ssl
@@ -75,6 +76,13 @@ class Context(ssl.SSLContext):
 class DialingContext(Context, ClientContext):
     """Checks the server's host name before `check`, on blocking sockets too."""
 
+    on_connected: Callable[[asyncio.Transport], None] | None = None
+
+    def watch(self, connection: asyncio.Transport) -> None:
+        """Implements `dialing.WatchingContext`."""
+        if self.on_connected is not None:
+            self.on_connected(connection)
+
     def verify_peer(self, session: Session) -> None:
         try:
             ClientContext.verify_peer(self, session)
@@ -109,7 +117,7 @@ def server_context(
 
 def client_context(
     settings: TlsSettings, authorities: bytes, check: CertificateCheck | None
-) -> Context:
+) -> DialingContext:
     """Returns a context for outgoing connections, which presents our certificate if there is one.
 
     Raises OSError or TlsError.

@@ -1,7 +1,8 @@
 """Keeps the TLS contexts for clients or peers current, and checks peer certificates.
 
 Besides verifying the chain, it enforces the allowed name and the revocation list, as etcd's
-pkg/transport does.
+pkg/transport does. Unlike there, the list applies to outgoing connections too: a leader dials its
+followers, and would go on sending every write to one whose certificate is revoked.
 """
 
 import asyncio
@@ -24,6 +25,7 @@ from vard_http._util.logger import Logger
 log = Logger("tls")
 
 EXPIRY_CHECK_SECONDS: Final = 10.0
+REVOCATION_CHECK_SECONDS: Final = 1.0
 
 FileVersion = tuple[int, int, int, int] | None
 """A FileVersion is a file's inode, size, mtime and ctime, or None if the file is missing."""
@@ -96,6 +98,16 @@ class TlsContexts:
         """Returns what the revocation list holds now. Raises OSError or ValueError."""
         return _revoked_serials(self.settings.crl_file, file_version(self.settings.crl_file))
 
+    def revoked_for_open_connections(self) -> frozenset[int]:
+        """Works like `revoked_serials`, but returns nothing for an unusable list.
+
+        The file may be half written, which must not disconnect everybody.
+        """
+        try:
+            return self.revoked_serials()
+        except OSError, ValueError:
+            return frozenset()
+
     def _reload_if_changed(self) -> None:
         versions = self._read_versions()
         if versions == self._attempted:
@@ -136,7 +148,7 @@ class TlsContexts:
         """
         settings = self.settings
         authorities = read_file(settings.trusted_ca_file) if settings.trusted_ca_file else b""
-        server = contexts.server_context(settings, authorities, self._check_client)
+        server = contexts.server_context(settings, authorities, self._check_peer)
         if not self._http2:
             server.set_alpn_protocols(["http/1.1"])
         has_files = settings.cert_file or settings.client_cert_file or settings.trusted_ca_file
@@ -154,9 +166,27 @@ class TlsContexts:
         return server, client
 
     def _build_client(self, authorities: bytes = b"") -> Context:
-        return contexts.client_context(self.settings, authorities, self._check_name)
+        context = contexts.client_context(self.settings, authorities, self._check_peer)
+        if self.settings.crl_file:
+            context.on_connected = self._end_when_revoked
+        return context
 
-    def _check_client(self, session: Session) -> None:
+    def _end_when_revoked(self, connection: asyncio.Transport) -> None:
+        """Keeps checking an outgoing connection until it closes. `TlsServer` checks the others."""
+        serials = presented_serials(connection.get_extra_info("ssl_object"))
+        loop = asyncio.get_running_loop()
+
+        def check() -> None:
+            if connection.is_closing():
+                return
+            if self.revoked_for_open_connections().isdisjoint(serials):
+                loop.call_later(REVOCATION_CHECK_SECONDS, check)
+            else:
+                connection.abort()
+
+        loop.call_later(REVOCATION_CHECK_SECONDS, check)
+
+    def _check_peer(self, session: Session) -> None:
         """Raises HandshakeFailed if the certificate has the wrong name or is revoked."""
         self._check_name(session)
         path = self.settings.crl_file

@@ -10,7 +10,7 @@ from typing import Final
 
 from vard_http._config.urls import address_of, scheme_of
 from vard_http._gocompat.host_port import split_host_port
-from vard_http._listener.tls.security import TlsContexts
+from vard_http._listener.tls.security import FileVersion, TlsContexts, file_version
 
 _ROUND_TRIPS: Final = 3
 """TLS 1.2 needs this many until both ends have finished."""
@@ -38,7 +38,7 @@ class SelfTest:
 
     def __init__(self, tls: TlsContexts) -> None:
         self._tls = tls
-        self._passed: tuple[ssl.SSLContext, list[str]] | None = None
+        self._passed: tuple[ssl.SSLContext, FileVersion, list[str]] | None = None
         """Handshakes block the event loop, so a success counts until the files or hosts change."""
 
     def find_problem(self, urls: Iterable[str]) -> str:
@@ -47,11 +47,12 @@ class SelfTest:
         if self._tls.reload_error:
             return self._tls.reload_error
         hosts = tls_hosts(urls)
-        if self._tls.settings.cert_file and self._passed != (context, hosts):
+        tested = (context, file_version(self._tls.settings.crl_file), hosts)
+        if self._tls.settings.cert_file and self._passed != tested:
             try:
                 for host in hosts:
                     shake_hands(self._tls, self._tls, host)
             except ssl.SSLError as error:
                 return str(error)
-            self._passed = (context, hosts)
+            self._passed = tested
         return ""

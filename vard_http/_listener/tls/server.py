@@ -15,7 +15,11 @@ from vard_http._listener.acceptor import Acceptor, PlainConnections
 from vard_http._listener.addresses import ip_and_port
 from vard_http._listener.tls.contexts import HandshakeFailed
 from vard_http._listener.tls.names import certificate_matches_address
-from vard_http._listener.tls.security import TlsContexts, presented_serials
+from vard_http._listener.tls.security import (
+    REVOCATION_CHECK_SECONDS,
+    TlsContexts,
+    presented_serials,
+)
 from vard_http._util import system
 from vard_http._util.logger import Logger
 
@@ -23,7 +27,6 @@ log = Logger("tls")
 
 HANDSHAKE_TIMEOUT_SECONDS: Final = 10.0
 ALERT_LINGER_SECONDS: Final = 0.5
-REVOCATION_CHECK_SECONDS: Final = 1.0
 MIN_HANDSHAKES: Final = 128
 FILES_PER_HANDSHAKE: Final = 16
 """A handshake uses two file descriptors, so all of them together get an eighth of the limit."""
@@ -96,10 +99,7 @@ class TlsServer:
     async def _end_revoked_connections(self) -> None:
         while True:
             await asyncio.sleep(REVOCATION_CHECK_SECONDS)
-            try:
-                revoked = self._security.revoked_serials()
-            except OSError, ValueError:
-                continue  # The file may be half written, which must not disconnect everybody.
+            revoked = self._security.revoked_for_open_connections()
             for connection in [
                 each for each, serials in self._serials.items() if not revoked.isdisjoint(serials)
             ]:

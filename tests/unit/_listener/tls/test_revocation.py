@@ -1,5 +1,6 @@
 """Tests that certificates on a revocation list are rejected."""
 
+import asyncio
 from pathlib import Path
 
 import pytest
@@ -13,8 +14,10 @@ from tests.harness.servers.certificates import (
     serials,
     trusting_context,
 )
-from vard_http._listener.tls import TlsContexts, TlsSettings
+from vard_http._dial.dialing import create_connection
+from vard_http._listener.tls import ReloadingContext, TlsContexts, TlsSettings
 from vard_http._listener.tls.contexts import HandshakeFailed
+from vard_http._listener.tls.self_test import SelfTest
 
 
 @pytest.fixture
@@ -65,3 +68,44 @@ def test_all_clients_are_rejected_if_the_list_is_unreadable(
         crl.write_bytes(content)
     with pytest.raises(HandshakeFailed, match="no usable revocation list"):
         handshake(security.server_context(), trusting_context(ca, issue(ca, tmp_path, "alice")))
+
+
+async def test_a_server_is_left_and_not_dialed_again_once_it_is_revoked(
+    security, crl, ca, tmp_path, monkeypatch
+):
+    monkeypatch.setattr("vard_http._listener.tls.security.REVOCATION_CHECK_SECONDS", 0.01)
+    revoke(crl, 1)
+    alice, eve = (issue(ca, tmp_path, name) for name in ("alice", "eve"))
+
+    async def serve(pair):
+        tls = TlsContexts(TlsSettings(cert_file=pair.cert_file, key_file=pair.key_file))
+        loop = asyncio.get_running_loop()
+        return await loop.create_server(asyncio.Protocol, "127.0.0.1", ssl=tls.server_context())
+
+    async def dial(server):
+        reader = asyncio.StreamReader()
+        transport, _ = await create_connection(
+            lambda: asyncio.StreamReaderProtocol(reader),
+            *server.sockets[0].getsockname(),
+            ReloadingContext(security.client_context),
+        )
+        return transport, reader
+
+    async with await serve(alice) as good, await serve(eve) as bad:
+        kept, _ = await dial(good)
+        _, revoked = await dial(bad)
+        revoke(crl, serials(eve)[0])
+        assert await revoked.read() == b""
+        with pytest.raises(HandshakeFailed, match="revoked by"):
+            await dial(bad)
+        assert not kept.is_closing()
+        kept.abort()
+        bad.abort_clients()
+
+
+def test_a_member_reports_that_its_own_certificate_is_revoked(security, crl, pair):
+    test = SelfTest(security)
+    revoke(crl, 1)
+    assert test.find_problem(["https://127.0.0.1:2380"]) == ""
+    revoke(crl, 1, serials(pair)[0])
+    assert "revoked by" in test.find_problem(["https://127.0.0.1:2380"])
