@@ -12,7 +12,7 @@ from typing import Any, Final, NamedTuple
 import click
 
 from vard_http._backup.errors import TransferError
-from vard_http._command_line.spellings import connection_option
+from vard_http._command_line.spellings import CONNECTION_OPTIONS, connection_option
 from vard_http._gocompat.govalues import parse_bool
 from vard_http._util.invisible import describe_invisible
 from vard_http._util.mistyped import describe_mistyped_path
@@ -176,6 +176,11 @@ class ConnectionOptions:
             )
         except ValueError as error:
             raise TransferError(str(error)) from error
+
+
+def connection_parameters(parameter: str) -> list[str]:
+    """Returns click's names for the options that `connection_options(parameter)` adds."""
+    return [f"{parameter}_{name.replace('-', '_')}" for name in CONNECTION_OPTIONS]
 
 
 def connection_options(

@@ -11,7 +11,6 @@ from typing import Final
 
 import click
 import msgspec
-from click.core import ParameterSource
 
 from vard_http._backup import archive, options
 from vard_http._backup.alarms import alarms_in, describe_alarm
@@ -45,6 +44,7 @@ from vard_http._backup.stopped_member import read_member
 from vard_http._backup.target_directory import check_target
 from vard_http._command_line.json_output import json_option
 from vard_http._command_line.spellings import connection_option
+from vard_http._command_line.words import is_given, reject_unused
 from vard_http._config import ConfigError, load
 from vard_http._config.identity import format_id
 from vard_http._migration.online import import_online, move_v2, prepare_v2, require_no_v3_data
@@ -63,6 +63,15 @@ _MEMBER_OPTIONS: Final = (
     "initial_cluster",
     "initial_cluster_token",
     "peer_urls",
+)
+_ONLINE_IMPORT_OPTIONS: Final = (
+    *("follow", "hidden", "overwrite", "leave_out", "bump"),
+    *options.connection_parameters("source_options"),
+    *options.connection_parameters("target_options"),
+)
+_OFFLINE_IMPORT_OPTIONS: Final = (
+    *("wal_dirs", "etcd_version", "allow_loss"),
+    *("name", "initial_cluster", "initial_cluster_token"),
 )
 
 
@@ -113,6 +122,8 @@ def backup(
     if (endpoint or context) and data_dir:
         flag = "--endpoints" if endpoint else "--context"
         raise click.UsageError(f"{flag} is not allowed with --data-dir")
+    if data_dir:
+        reject_unused("with --data-dir", *options.connection_parameters("connection"))
     recipients = Recipients(recipient_keys)
     address = file_address(file, recipients)
     save = partial(save_backup, address, recipients)
@@ -244,7 +255,7 @@ def restore(
         )
     if bump:
         witnesses = find_witnesses(source, stored, backup_dir, is_alone="," not in initial_cluster)
-        content = bump_above(content, bump, witnesses, is_explicit=_is_given("bump"))
+        content = bump_above(content, bump, witnesses, is_explicit=is_given("bump"))
     plan = plan_cluster(name, initial_cluster, initial_cluster_token, content, peer_urls)
     return _create_member(data_dir, plan, content)
 
@@ -255,7 +266,7 @@ def _member_in(config_file: Path) -> tuple[Path, str, str, str, str]:
     The file's token would give the new members the IDs of the old ones. Raises TransferError.
     """
     for option in click.get_current_context().command.params:
-        if option.name in _MEMBER_OPTIONS and _is_given(option.name):
+        if option.name in _MEMBER_OPTIONS and is_given(option.name):
             raise click.UsageError(f"{option.opts[0]} is not allowed with --config-file")
     try:
         config = load([f"--config-file={config_file}"], {})
@@ -280,11 +291,6 @@ def _member_in(config_file: Path) -> tuple[Path, str, str, str, str]:
     peer_urls = ",".join(config.initial_advertise_peer_urls)
     data_dir = Path(config.data_dir).absolute()
     return data_dir, config.name, ",".join(members), peer_urls, config.backup_dir
-
-
-def _is_given(parameter: str) -> bool:
-    source = click.get_current_context().get_parameter_source(parameter)
-    return source is ParameterSource.COMMANDLINE
 
 
 @click.command("inspect")
@@ -388,6 +394,7 @@ def import_(
     the directories of a stopped etcd; the options from --data-dir on apply only to that.
     """
     if source_url and target_url and not (data_dirs or into):
+        reject_unused("with --from", *_OFFLINE_IMPORT_OPTIONS)
         source = Side.of(source_url, source_options)
         target = Side.of(target_url, target_options)
         if follow:
@@ -397,6 +404,7 @@ def import_(
             import_online(source, target, choices)
         return {}
     if data_dirs and into and not (source_url or target_url):
+        reject_unused("with --data-dir", *_ONLINE_IMPORT_OPTIONS)
         if wal_dirs and len(wal_dirs) != len(data_dirs):
             raise click.UsageError("give one --wal-dir for each --data-dir, or none")
         check_target(into)

@@ -10,6 +10,7 @@ from vard_http._backup.errors import SeveralStates, TransferError
 from vard_http._backup.options import check_arguments
 from vard_http._backup.status import print_status
 from vard_http._cli.deploy.plan import DeployError
+from vard_http._command_line.words import check_options
 from vard_http._statemachine import UnknownCommand
 from vard_http._statemachine.v2 import CommandError, StoreSnapshotError
 from vard_http._storage import StorageError
@@ -56,9 +57,10 @@ class LazyGroup(click.Group):
         """
         # `main` would turn Ctrl-C into click.Abort and print an extra line.
         context = self.make_context(self.name, [name, *arguments])
-        self.get_command(context, name)  # Ctrl-C during the import has nothing to report.
+        command = self.get_command(context, name)  # Ctrl-C during the import has nothing to say.
         try:
             check_arguments(arguments)
+            check_options(command, click.Context(command, context, name), arguments)
             with context:
                 return self.invoke(context) or 0
         except click.exceptions.Exit as finished:

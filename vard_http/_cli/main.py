@@ -106,7 +106,9 @@ def _without_etcdutl_spelling(argv: Sequence[str]) -> Sequence[str]:
     """
     for at in range(len(argv)):
         if tuple(argv[at : at + 2]) == ("snapshot", "restore"):
-            return ["restore", "--bump-revision=0", *argv[:at], *argv[at + 2 :]]
+            is_bumped = any(word.startswith("--bump-revision") for word in argv)
+            default = [] if is_bumped else ["--bump-revision=0"]
+            return ["restore", *default, *argv[:at], *argv[at + 2 :]]
         if tuple(argv[at : at + 2]) == ("snapshot", "status"):
             return ["inspect", *argv[:at], *argv[at + 2 :]]
     return argv

@@ -17,20 +17,19 @@ from vard_http._vardctl.session import V2, V3, Session
 Decorator = Callable[[Callable[..., Any]], Callable[..., Any]]
 
 _CHOICE: Final = "vardctl.api"
-"""In click's `meta`, this maps to the context that has the last flag, and that flag's API."""
+"""In click's `meta`, this maps to the API of the flag."""
 
 
 def flagged_api(ctx: click.Context) -> str:
-    """Returns the API of the last `--v2` or `--v3` on the command line, or an empty string."""
-    return str(ctx.meta[_CHOICE][1]) if _CHOICE in ctx.meta else ""
+    """Returns the API of the `--v2` or `--v3` on the command line, or an empty string."""
+    return str(ctx.meta.get(_CHOICE, ""))
 
 
 def _choose(api: str, ctx: click.Context, _parameter: click.Parameter, given: bool) -> None:
     if not given:
         return
-    if _CHOICE in ctx.meta and ctx.meta[_CHOICE][0] is ctx:
+    if ctx.meta.setdefault(_CHOICE, api) != api:
         raise click.UsageError("--v2 and --v3 exclude each other", ctx)
-    ctx.meta[_CHOICE] = (ctx, api)
     # The session does not exist yet while the global options are parsed.
     if session := ctx.find_object(Session):
         session.options = replace(session.options, api=api)
@@ -50,8 +49,25 @@ def api_flags[F: Callable[..., Any]](function: F) -> F:
     return api_flag(V3, "Use the v3 API.")(function)
 
 
-v3_only = api_flag(V3, "Has no effect: this command always uses the v3 API.")
-"""Lets a script pass `--v3` to every command."""
+def reject_api_flag(reason: str, *apis: str) -> None:
+    """Raises CommandError if a flag has chosen one of `apis`, which the command cannot obey."""
+    if (api := flagged_api(click.get_current_context())) in apis:
+        raise command_error(ExitCode.BAD_ARGUMENTS, f"--v{api} has no effect, because {reason}")
+
+
+def _choose_only_v3(ctx: click.Context, parameter: click.Parameter, given: bool) -> None:
+    _choose(V3, ctx, parameter, given)
+    reject_api_flag("this command always uses the v3 API", V2)
+
+
+v3_only = click.option(
+    "--v3",
+    is_flag=True,
+    expose_value=False,
+    callback=_choose_only_v3,
+    help="This command always uses the v3 API.",
+)
+"""Lets a script pass `--v3` to every command, and rejects a global `--v2`."""
 
 
 def pass_backend(v2: Callable[[Session], object], v3: Callable[[Session], object]) -> Decorator:

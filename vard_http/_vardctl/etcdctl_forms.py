@@ -3,6 +3,7 @@
 They are not aliases, because they would then run on v2, which is the default here.
 """
 
+import re
 from collections.abc import Mapping, Sequence
 from typing import Final
 
@@ -40,12 +41,8 @@ def equivalent_of(words: Sequence[str]) -> str | None:
 
 
 def json_alternative(options: Sequence[str], words: Sequence[str]) -> str | None:
-    """Returns what to run instead, if `options` have `-w json` and the command ignores that.
-
-    `-o json` is ignored silently there, as etcdctl's v2 client ignores it.
-    """
-    text = "=".join(options)
-    wants_json = "-w=json" in text or "-write-out=json" in text
+    """Returns what to run instead, if `options` have `-o json` and the command lacks that."""
+    wants_json = re.search("-(o|w|output|write-out)=json", "=".join(options))
     return _look_up(_WITHOUT_JSON, words) if wants_json else None
 
 

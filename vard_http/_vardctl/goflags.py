@@ -2,8 +2,8 @@
 
 A flag has one dash or two. Its value is the next argument or follows `=`, and a boolean flag may
 have a value too (`--sort=false`). In a group, the first positional argument ends the flags. A
-command accepts its flags anywhere before `--`, so that `set key value --ttl 5` works. An unknown
-flag that follows a positional argument is positional too, as in `set key -5`.
+command accepts its flags anywhere before `--`, so that `set key value --ttl 5` works. After a
+positional argument, a word such as `-5` is positional too, but a mistyped flag is an error.
 
 The arguments are rewritten as `--flag=value ... -- argument ...` and then passed to click.
 """
@@ -13,6 +13,7 @@ from typing import Any
 
 import click
 
+from vard_http._command_line.words import check_options, looks_like_option
 from vard_http._gocompat.govalues import (
     duration_hint,
     parse_bool,
@@ -61,7 +62,10 @@ class GoGroup(GoCommand, click.Group):
     ) -> tuple[str | None, click.Command | None, list[str]]:
         if self.get_command(ctx, args[0]) is None and not ctx.resilient_parsing:
             raise _no_help_topic(args, self, ctx)
-        return super().resolve_command(ctx, args)
+        name, command, words = super().resolve_command(ctx, args)
+        if command is not None and not ctx.resilient_parsing:
+            check_options(command, click.Context(command, ctx, name), words)
+        return name, command, words
 
 
 @click.command("help", cls=GoCommand)
@@ -151,8 +155,9 @@ def _translate_args(command: GoCommand, ctx: click.Context, remaining: list[str]
         body = text[2:] if text.startswith("--") else text[1:]
         name, equals, value = body.partition("=")
         looks_like_flag = text.startswith("-") and text != "-"
-        # After the first argument, an unknown flag such as `-5` is an argument too.
-        if not looks_like_flag or (arguments and name not in known):
+        # The program that a command runs has flags of its own.
+        may_be_argument = command.keeps_double_dash or not looks_like_option(text)
+        if not looks_like_flag or (arguments and name not in known and may_be_argument):
             arguments.append(text)
             if isinstance(command, GoGroup):
                 arguments += remaining  # the rest belongs to the subcommand
@@ -160,6 +165,9 @@ def _translate_args(command: GoCommand, ctx: click.Context, remaining: list[str]
             continue
         if not body or body[0] in "-=":
             raise ValueError(f"bad flag syntax: {text}")
+        if name not in known and arguments:
+            spelling = text.partition("=")[0]
+            raise ValueError(f"there is no such option: {spelling}; put -- before such an argument")
         if name not in known:
             raise ValueError(f"flag provided but not defined: -{name}")
         spelling, option = known[name]

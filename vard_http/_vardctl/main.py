@@ -12,7 +12,7 @@ import re
 import sys
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from functools import partial
+from functools import cache, partial
 from pathlib import Path
 from typing import Any, Final
 
@@ -21,18 +21,20 @@ import click
 from vard_http import __version__
 from vard_http._command_line.json_output import JSON_HELP, only_json, write_json
 from vard_http._command_line.spellings import kept_command, option_with_kept
+from vard_http._command_line.words import check_options
 from vard_http._util.escapes import one_line
 from vard_http._util.invisible import clean_variables
 from vard_http._util.output import run_reporting_errors
 from vard_http._vardctl.api import api_flags
 from vard_http._vardctl.contexts import resolve_options
 from vard_http._vardctl.etcdctl_forms import json_alternative
-from vard_http._vardctl.global_options import split_global_options
+from vard_http._vardctl.global_options import FORMATS, split_global_options
 from vard_http._vardctl.goflags import GO_DURATION, GoCommand, GoGroup
 from vard_http._vardctl.json_commands import WITH_RESULT, WITHOUT_RESULT, find_command, no_json
 from vard_http._vardctl.output.console import (
     CommandError,
     ExitCode,
+    command_error,
     echo,
     echo_error,
     from_client_error,
@@ -136,8 +138,10 @@ class LazyGroup(GoGroup):
         if ctx.resilient_parsing:  # shell completion passes unfinished lines
             return super().parse_args(ctx, args)
         options, command = split_global_options(ctx, args)
+        check_options(self, ctx, options)
         if alternative := json_alternative(options, command):
-            echo_error(f"This command ignores -w json: use `{alternative}`")
+            reason = f"this command has no --output json: use `{alternative}`"
+            raise command_error(ExitCode.BAD_ARGUMENTS, reason)
         ctx.meta[_COMMAND_NAME] = find_command(ctx, command)
         return super().parse_args(ctx, options + command)
 
@@ -175,6 +179,7 @@ def _all_names(name: str) -> str:
     return f"{name}, {SECOND_NAMES[name]}" if name in SECOND_NAMES else name
 
 
+@cache
 def _load_command(name: str) -> click.Command:
     module, _, attribute = _COMMAND_LOCATIONS[name].partition(":")
     command = getattr(importlib.import_module(f"vard_http._vardctl.{module}"), attribute)
@@ -248,6 +253,7 @@ def _print_version(ctx: click.Context, _parameter: click.Parameter, given: bool)
     "--write-out",
     "-w",
     kept=["--write-out", "-w"],
+    type=click.Choice(FORMATS),
     metavar="FORMAT",
     default=Options.output,
     show_default=True,
@@ -418,7 +424,7 @@ def _run(argv: Sequence[str]) -> int:
         is_json = any(re.fullmatch("--?json(=.*)?", word) for word in argv)
         if error.ctx is not None and isinstance(error.ctx.command, GoCommand) and not is_json:
             punctuation = "." if isinstance(error.ctx.command, GoGroup) else ":"
-            message = one_line(error.message)
+            message = one_line(error.format_message())
             echo(f"Incorrect Usage{punctuation} {message}\n\n{error.ctx.get_help()}")
             echo_error(message)
         else:

@@ -8,6 +8,7 @@ from typing import Any
 import click
 
 from vard_http._command_line.seconds import Seconds
+from vard_http._util.shell import shell_word
 from vard_http._vardctl.apis.keyspace import Scope
 from vard_http._vardctl.apis.v3.leases import parse_lease
 from vard_http._vardctl.completion import complete_key
@@ -33,13 +34,19 @@ show_secrets_option = click.option(
     "--show-secrets", is_flag=True, help="Show the content of Kubernetes Secrets."
 )
 
-# Like etcdctl, this treats zero and negative values as no TTL.
+
+def _parse_ttl(_ctx: click.Context, _parameter: click.Parameter, ttl: int) -> int | None:
+    if ttl < 0:
+        raise command_error(ExitCode.BAD_ARGUMENTS, f"--ttl {ttl} is negative; 0 means no TTL")
+    return ttl or None
+
+
 ttl_option = click.option(
     "--ttl",
     type=Seconds(GO_INT),
     metavar="SECONDS",
     default=0,
-    callback=lambda _ctx, _parameter, ttl: ttl if ttl > 0 else None,
+    callback=_parse_ttl,
     help="Time to live.",
 )
 
@@ -94,19 +101,12 @@ def optional_argument[F: Callable[..., Any]](name: str, **settings: Any) -> Call
 
 
 def scope_of(*, recursive: bool, prefix: bool) -> Scope:
-    """Returns the scope that the flags `--recursive` and `--prefix` select."""
+    """Returns the scope that the flags `--recursive` and `--prefix` select. Raises CommandError."""
+    if recursive and prefix:
+        raise command_error(ExitCode.BAD_ARGUMENTS, "give either --recursive or --prefix")
     if prefix:
         return Scope.PREFIX
     return Scope.SUBTREE if recursive else Scope.KEY
-
-
-def optional_value_option[F: Callable[..., Any]](*names: str, **settings: Any) -> Callable[[F], F]:
-    """Declares an option that has no effect if it is last or is followed by another option.
-
-    Scripts can therefore write `--timeout $SECONDS` with an empty variable. click behaves this way
-    for an option that has `is_flag=False` and no default.
-    """
-    return click.option(*names, is_flag=False, **settings)
 
 
 def positional[F: Callable[..., Any]](
@@ -116,7 +116,14 @@ def positional[F: Callable[..., Any]](
 
     click would report a wrong number of arguments in its own words. To keep etcdctl's messages,
     one click argument collects them all, and the command receives `parse(arguments)` as `name`.
+    It takes at most one argument for each word of `metavar`, unless that ends with `]...`.
     """
+
+    def check(_ctx: click.Context, _parameter: click.Parameter, arguments: Sequence[str]) -> Any:
+        if not metavar.endswith("]..."):
+            reject_extra(arguments, len(metavar.split()))
+        return parse(arguments)
+
     return click.argument(
         name,
         nargs=-1,
@@ -124,8 +131,15 @@ def positional[F: Callable[..., Any]](
         metavar=metavar,
         shell_complete=complete_key if "KEY" in metavar else None,
         expose_value=bool(metavar),
-        callback=lambda _ctx, _parameter, arguments: parse(arguments),
+        callback=check,
     )
+
+
+def reject_extra(arguments: Sequence[str], count: int) -> None:
+    """Raises CommandError if there are more than `count` arguments."""
+    if len(arguments) > count and not click.get_current_context().resilient_parsing:
+        reason = f"unexpected argument {shell_word(arguments[count])}"
+        raise command_error(ExitCode.BAD_ARGUMENTS, reason)
 
 
 def exact_arguments(message: str, count: int = 1) -> ArgumentParser:
@@ -143,8 +157,8 @@ def exact_arguments(message: str, count: int = 1) -> ArgumentParser:
 
 
 def no_arguments[F: Callable[..., Any]](function: F) -> F:
-    """Makes an etcdctl command reject positional arguments with etcdctl's message."""
-    return positional("", exact_arguments("No arguments accepted", count=0))(function)
+    """Makes an etcdctl command reject positional arguments."""
+    return positional("")(function)
 
 
 def first_key(arguments: Sequence[str]) -> str:

@@ -153,7 +153,8 @@ class Etcdctl:
 
     def arguments(self, command: Command) -> list[str]:
         """Returns the arguments that follow the program's name, with placeholders expanded."""
-        timeouts = ["--timeout", TIMEOUT, "--total-timeout", TIMEOUT]
+        names = (name for name in ("--timeout", "--total-timeout") if name not in command.arguments)
+        timeouts = [word for name in names for word in (name, TIMEOUT)]
         return [*timeouts, *map(self._expand, command.arguments)]
 
     def _environment(self) -> dict[str, str]:

@@ -38,7 +38,7 @@ def test_connection_options_may_follow_every_command():
 @pytest.mark.parametrize(
     "line",
     [
-        *("set k --debug", "set k --cert=x --ttl 5", "set k v --swap-with-value --debug"),
+        *("set k -- --debug", "set k v --swap-with-value --debug"),
         *("lock a --timeout 3 -- curl --key k", "exec-watch k sort -u", "why k --user ann"),
         *("status -w", "dump -o file", "defrag --cluster", "get --help", "get --v3 k"),
     ],

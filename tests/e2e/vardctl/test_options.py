@@ -4,7 +4,6 @@ import subprocess
 import sys
 from unittest import mock
 
-import click
 import pytest
 
 from tests.harness.clients.vardctl import run_with_environment
@@ -75,7 +74,7 @@ def test_flags_override_vardctl_variables_which_override_etcdctl_variables(
 def test_flags_are_parsed_after_a_boolean_flag_and_an_argument() -> None:
     """etcdctl differs: it ignores what follows `-p /`."""
     result = run_with_environment(["ls", "-p", "/", "-unknown=1"], {})
-    assert result.status == 2  # -unknown is positional here, so vardctl tries to connect
+    assert "there is no such option: -unknown" in result.err
     assert run_with_environment(["ls", "-p", "/", "-r=x"], {}).out.startswith(
         'Incorrect Usage: invalid boolean value "x" for -r: parse error'
     )
@@ -108,26 +107,3 @@ def test_get_does_not_import_slow_libraries() -> None:
 def test_debug_prints_the_member_list_request_too() -> None:
     result = run_with_environment(["--debug", "--endpoints", "http://127.0.0.1:1", "get", "x"], {})
     assert result.err.startswith("cURL Command: curl -X GET http://127.0.0.1:1/v2/members\n")
-
-
-@pytest.mark.parametrize(
-    ("line", "expected"),
-    [
-        ("dump -o", {"output": None}),
-        ("dump -o -f yaml", {"output": None, "file_format": "yaml", "key": ""}),
-        ("dump -f --source listing", {"file_format": None, "source": "listing"}),
-        ("load /dev/null --to --dry-run", {"to": None, "dry_run": True}),
-        ("load /dev/null -f", {"file_format": None}),
-        ("tree -L", {"depth": None}),
-        ("edit key --ttl", {"ttl": None}),
-        ("lock name --timeout -- true", {"timeout": None, "command": ("true",)}),
-        ("elect name value --timeout", {"timeout": None}),
-    ],
-)
-def test_optional_value_may_be_omitted(line: str, expected: dict[str, object]) -> None:
-    """A script with `--to $EMPTY --dry-run` must not load its keys below /--dry-run."""
-    name, *arguments = line.split()
-    command = vardctl.get_command(click.Context(vardctl), name)
-    assert command is not None
-    with command.make_context(name, arguments) as context:
-        assert {parameter: context.params[parameter] for parameter in expected} == expected

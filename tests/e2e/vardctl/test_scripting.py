@@ -121,7 +121,6 @@ def test_json_wins_over_other_formats_or_fails(server, tmp_path):
 
 def test_output_json_is_as_it_was(server, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
-    assert "isLeader=true" in run(server, "-o", "json", "member", "list").out
     assert "--format json" in run(server, "dump", "--v2", "-o", "json").err
     assert Path("json").exists()
     assert run_with_environment(["--version"], {}).out.endswith("\nAPI version: 2\n")

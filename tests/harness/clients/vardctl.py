@@ -6,6 +6,7 @@ import json
 import sys
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
+from itertools import takewhile
 from unittest import mock
 
 from loadtest.releases import last_source
@@ -28,8 +29,16 @@ def run(server: Server, *arguments: str, stdin: bytes = b"") -> RunResult:
 
     Unless they set timeouts, it outwaits a disk that other tests keep busy for seconds.
     """
-    timeouts = [f"--{name}={TIMEOUT_SECONDS}s" for name in ("timeout", "total-timeout")]
-    return _run(["--endpoints", server.endpoint.client_url, *timeouts, *arguments], _pipe(stdin))
+    defaults = {
+        "--endpoints": server.endpoint.client_url,
+        "--timeout": f"{TIMEOUT_SECONDS}s",
+        "--total-timeout": f"{TIMEOUT_SECONDS}s",
+    }
+    # An option must not be given twice. After `lock` or `elect`, --timeout is the command's own.
+    before_lock = takewhile(lambda word: word not in ("lock", "elect", "--"), arguments)
+    given = {word.partition("=")[0] for word in before_lock}
+    flags = [f"{name}={value}" for name, value in defaults.items() if name not in given]
+    return _run([*flags, *arguments], _pipe(stdin))
 
 
 def run_with_environment(

@@ -11,6 +11,8 @@ import msgspec
 from vard_http._cli.dev.commands import LEVELS
 from vard_http._cli.dev.plan import MAX_NODES, PORTS_PER_NODE, PlanError, reserve
 from vard_http._cli.dev.session import DevSession, on_signals
+from vard_http._config import ConfigError, InformationRequested
+from vard_http._config.loading import parse_command_line
 from vard_http._util.terminal import write
 
 
@@ -62,6 +64,10 @@ def dev(
     kill, pause, restart and partition nodes. FLAGS are passed to each node, for example --
     --election-timeout 500.
     """
+    try:
+        parse_command_line(flags)
+    except (ConfigError, InformationRequested) as error:
+        raise click.UsageError(f"invalid FLAGS: {error}") from error
     requested = {field: value for field, value in plan_options.items() if value is not None}
     try:
         return asyncio.run(_run(requested, data_dir, logs, flags, standby))

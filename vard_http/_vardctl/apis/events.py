@@ -11,7 +11,7 @@ from typing import Any, Final, Self
 from vard_http._command_line.json_output import is_only_json
 from vard_http._util.escapes import one_line
 from vard_http._util.formatting import printable_path
-from vard_http._vardctl.output.console import echo, echo_error, echo_json
+from vard_http._vardctl.output.console import echo, echo_json
 from vard_http._vardctl.output.formatting import encode_field
 from vard_http._vardctl.output.objects import binary_object_notice
 from vard_http._vardctl.session import Session
@@ -52,10 +52,8 @@ def print_event(session: Session, event: KeyEvent) -> None:
         _print_simple(event)
     elif output_format == "extended":
         _print_extended(event)
-    elif output_format == "json":
-        _print_json(event)
     else:
-        echo_error(f"Unsupported output format: {output_format}")
+        _print_json(event)
 
 
 def _print_simple(event: KeyEvent) -> None:

@@ -1,18 +1,19 @@
 """`Keyspace`, through which vardctl's commands use the keys of either API."""
 
 from abc import ABC, abstractmethod
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from enum import Enum, auto
 from typing import ClassVar, Final, NamedTuple
 
 from vard_http._undo.plan import Past
 from vard_http._vardctl.apis.events import KeyEvent
-from vard_http._vardctl.output.console import echo_error
+from vard_http._vardctl.output.console import ExitCode, command_error, echo_error
 from vard_http._vardctl.session import Session
 from vard_http.client import CompareFailed, KeyNotFound, NodeExists, NotDirectory, v3
 from vard_http.client._tree import Tree, text_of
 from vard_http.client.history import Change
+from vard_http.client.requests import raw
 
 CONFLICT_ERRORS: Final = (CompareFailed, KeyNotFound, NodeExists, v3.Conflict)
 """A conditional write raises one of these if another client has changed the key."""
@@ -34,6 +35,11 @@ class Conditions(NamedTuple):
     value: str | None = None
     modified_index: int | None = None
     exists: bool | None = None
+
+    def hold_for(self, value: bytes, modified_index: int) -> bool:
+        """Returns whether an existing key has the value and the index that are required."""
+        has_value = self.value is None or raw(self.value) == value
+        return has_value and self.modified_index in (None, modified_index)
 
 
 class Moment(NamedTuple):
@@ -87,11 +93,9 @@ class Keyspace(ABC):
     """The name of the API: v2 or v3."""
 
     def __init__(self, session: Session) -> None:
+        if session.options.output == "table":
+            raise command_error(ExitCode.BAD_ARGUMENTS, "--output table is not a format for keys")
         self._session = session
-
-    @abstractmethod
-    def check_arguments(self, arguments: Sequence[str], count: int) -> None:
-        """Checks the positional arguments of a command that uses the first `count` of them."""
 
     @abstractmethod
     def normalize(self, key: str) -> str:
@@ -162,6 +166,15 @@ class Keyspace(ABC):
         self, key: str, scope: Scope, conditions: Conditions, *, directory: bool
     ) -> KeyEvent:
         """Deletes keys. With `directory`, the key may be an empty directory."""
+
+    @abstractmethod
+    def preview_delete(
+        self, key: str, scope: Scope, conditions: Conditions, *, directory: bool
+    ) -> Iterator[bytes]:
+        """Yields the keys that `delete` would delete, or raises its error. It only reads.
+
+        The name of a directory ends with a slash.
+        """
 
     @abstractmethod
     def watch(self, key: str, scope: Scope, after_index: int) -> Iterator[KeyEvent]:

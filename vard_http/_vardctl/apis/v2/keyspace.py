@@ -1,11 +1,12 @@
 """`Keyspace` with the v2 API, sending the same requests as etcdctl."""
 
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import replace
 from functools import partial
 from http import HTTPStatus
+from typing import TYPE_CHECKING
 
 from vard_http._undo.plan import Past
 from vard_http._util.escapes import one_line
@@ -32,10 +33,25 @@ from vard_http._vardctl.output.console import (
     from_client_error,
 )
 from vard_http._vardctl.session import V3, Session
-from vard_http.client import ApiError, ClientError, KeyNotFound, Response, Result, history, keys
+from vard_http.client import (
+    ApiError,
+    ClientError,
+    CompareFailed,
+    DirectoryNotEmpty,
+    KeyNotFound,
+    NotFile,
+    Response,
+    Result,
+    RootReadOnly,
+    history,
+    keys,
+)
 from vard_http.client._tree import REPLACEMENT_CHARACTER, path_of, text_of, tree_of
 from vard_http.client.model import raise_for_status
 from vard_http.client.requests import Call, raw
+
+if TYPE_CHECKING:
+    from vard_http._vardctl.apis.subtree import Subtree
 
 
 class EmptyResponse(CommandError):
@@ -59,9 +75,6 @@ class V2Keyspace(Keyspace):
     """Presents a tree of directories and keys, in which each node can have a TTL."""
 
     name = "v2"
-
-    def check_arguments(self, arguments: Sequence[str], count: int) -> None:
-        """Accepts extra arguments, because etcdctl ignores them."""
 
     def normalize(self, key: str) -> str:
         """Resolves `.`, `..` and repeated slashes, as Go's `path.Clean` does."""
@@ -149,6 +162,25 @@ class V2Keyspace(Keyspace):
         )
         return self.send(key, call)
 
+    def preview_delete(
+        self, key: str, scope: Scope, conditions: Conditions, *, directory: bool
+    ) -> Iterator[bytes]:
+        from vard_http._vardctl.apis.subtree import read_subtree  # this is slow to import
+
+        _check_comparable(conditions)
+        recursive = _is_recursive(scope)
+        root = path_of(key)
+        with self._errors_of_etcdctl(key):
+            subtree = read_subtree(self._session.cluster, root)
+            _check_deletable(subtree, root, conditions, recursive=recursive, directory=directory)
+        for path, entry in sorted(subtree.tree.items()):
+            yield path + b"/" if entry.value is None else path
+        if subtree.inexact_reason and subtree.tree[root].value is None:
+            echo_error(
+                "Hidden keys, whose names start with _, would be deleted too. They are not listed,"
+                f" because {subtree.inexact_reason}"
+            )
+
     def watch(self, key: str, scope: Scope, after_index: int) -> Iterator[KeyEvent]:
         recursive = _is_recursive(scope)
         if (hint := self.miss_hint(key)) and self._has_nothing_at(key):
@@ -158,7 +190,7 @@ class V2Keyspace(Keyspace):
                 self._session,
                 self.path_for(key),
                 recursive=recursive,
-                after_index=max(after_index, 0),
+                after_index=after_index,
             )
 
     def _has_nothing_at(self, key: str) -> bool:
@@ -244,6 +276,26 @@ def _check_comparable(conditions: Conditions) -> None:
     if conditions.value == "":
         reason = "v2 cannot compare with an empty value, so nothing was changed; compare the index"
         raise command_error(ExitCode.BAD_ARGUMENTS, reason)
+
+
+def _check_deletable(
+    subtree: Subtree, root: bytes, conditions: Conditions, *, recursive: bool, directory: bool
+) -> None:
+    """Raises the error with which the server would refuse to delete `root`."""
+    name, index = text_of(root), subtree.index
+    if root == b"/":
+        if conditions != Conditions():
+            raise NotFile(102, "Not a file", name, index)
+        raise RootReadOnly(107, "Root is read only", name, index)
+    if (entry := subtree.tree.get(root)) is None:  # It is due to expire.
+        raise KeyNotFound(100, "Key not found", name, index)
+    if entry.value is None:
+        if conditions != Conditions() or not (recursive or directory):
+            raise NotFile(102, "Not a file", name, index)
+        if len(subtree.tree) > 1 and not recursive:
+            raise DirectoryNotEmpty(108, "Directory not empty", name, index)
+    elif not conditions.hold_for(entry.value, entry.modified):
+        raise CompareFailed(101, "Compare failed", name, index)
 
 
 def _is_recursive(scope: Scope) -> bool:

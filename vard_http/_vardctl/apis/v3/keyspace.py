@@ -58,14 +58,6 @@ class V3Keyspace(Keyspace):
     def _client(self) -> v3.Client:
         return self._session.v3
 
-    def check_arguments(self, arguments: Sequence[str], count: int) -> None:
-        """Rejects extra arguments, such as a flag or a range end that only etcdctl has."""
-        if len(arguments) > count:
-            reason = f"unexpected argument {arguments[count]}"
-            if arguments[count].startswith("-"):
-                reason += "; there is no such option"
-            raise command_error(ExitCode.BAD_ARGUMENTS, reason)
-
     def normalize(self, key: str) -> str:
         return key
 
@@ -169,10 +161,7 @@ class V3Keyspace(Keyspace):
         self, key: str, scope: Scope, conditions: Conditions, *, directory: bool
     ) -> KeyEvent:
         if scope is not Scope.KEY:
-            if conditions != Conditions():
-                reason = "--with-value and --with-index apply to a single key"
-                raise command_error(ExitCode.BAD_ARGUMENTS, reason)
-            return self._delete_ranges(key, scope)
+            return self._delete_ranges(key, self._ranges_to_delete(key, scope, conditions))
         name = _single_key(key)
         response, revision = self._write(key, conditions, "delete_range", KeyRange(name).fields())
         if not int(response.get("deleted", 0)):
@@ -180,6 +169,20 @@ class V3Keyspace(Keyspace):
         previous = next(read_keys(response.get("prev_kvs", ())), None)
         action = "delete" if conditions == Conditions() else "compareAndDelete"
         return _deletion(action, name, previous, revision)
+
+    def preview_delete(
+        self, key: str, scope: Scope, conditions: Conditions, *, directory: bool
+    ) -> Iterator[bytes]:
+        snapshot = Snapshot(self._client)
+        found = False
+        for key_range in self._ranges_to_delete(key, scope, conditions):
+            for kv in snapshot.keys(key_range, values=conditions.value is not None):
+                if not conditions.hold_for(kv.value, kv.revision):
+                    raise self._unmet_condition(key, conditions, snapshot.revision)
+                found = True
+                yield kv.key
+        if not found:
+            raise self._not_found(key, snapshot.revision)
 
     def watch(self, key: str, scope: Scope, after_index: int) -> Iterator[KeyEvent]:
         root = _single_key(key) if scope is Scope.KEY else raw(key)
@@ -332,18 +335,24 @@ class V3Keyspace(Keyspace):
             return self._not_found(key, revision)
         return CompareFailed(101, "Compare failed", name, revision)
 
-    def _delete_ranges(self, key: str, scope: Scope) -> KeyEvent:
+    def _ranges_to_delete(self, key: str, scope: Scope, conditions: Conditions) -> list[KeyRange]:
+        if scope is Scope.KEY:
+            return [KeyRange(_single_key(key))]
+        if conditions != Conditions():
+            reason = "--with-value and --with-index apply to a single key"
+            raise command_error(ExitCode.BAD_ARGUMENTS, reason)
         root = raw(key)
         if scope is Scope.PREFIX:
-            ranges = [KeyRange.of_prefix(root)]
-        elif root in (b"", b"/"):
+            return [KeyRange.of_prefix(root)]
+        if root in (b"", b"/"):
             # As in v2, `rm -r /$NAME` with an empty variable must not delete everything.
             reason = (
                 f"-r does not delete the root; use --v3 --prefix '{key}' to delete all these keys"
             )
             raise command_error(ExitCode.SERVER_ERROR, reason)
-        else:
-            ranges = Snapshot(self._client).subtree_ranges(root)
+        return Snapshot(self._client).subtree_ranges(root)
+
+    def _delete_ranges(self, key: str, ranges: Sequence[KeyRange]) -> KeyEvent:
         deletions = [{"request_delete_range": key_range.fields()} for key_range in ranges]
         response = self._client.call(rpc_call("kv/txn", {"success": deletions}, repeatable=False))
         revision = int(response["header"]["revision"])
@@ -351,7 +360,7 @@ class V3Keyspace(Keyspace):
         count = sum(int(result.get("deleted", 0)) for result in results)
         if not count:
             raise self._not_found(key, revision)
-        node = {**_directory_node(root), "modifiedIndex": revision, "deleted": count}
+        node = {**_directory_node(raw(key)), "modifiedIndex": revision, "deleted": count}
         return KeyEvent("delete", node, None, revision)
 
 

@@ -14,6 +14,7 @@ from typing import Final, NamedTuple
 
 import click
 
+from vard_http._vardctl.api import reject_api_flag
 from vard_http._vardctl.apis.accounts import Accounts
 from vard_http._vardctl.apis.remaining_access import find_v2
 from vard_http._vardctl.apis.v2.accounts import V2Accounts
@@ -29,7 +30,7 @@ from vard_http._vardctl.output.console import (
     prompt_new_password,
     require_password,
 )
-from vard_http._vardctl.session import Session, pass_session
+from vard_http._vardctl.session import V2, V3, Session, pass_session
 from vard_http.client import ApiError, ClientError
 
 _ROOT: Final = "root"
@@ -59,6 +60,7 @@ def setup(session: Session, texts: Sequence[str]) -> None:
     --grant creates a user and a role of the same name. The user logs in with a client certificate,
     or with a password after `user passwd`. Repeat the command to add more users.
     """
+    reject_api_flag("this command sets up both APIs", V2, V3)
     grants = [_parse_grant(text) for text in texts]
     timeout = max(session.options.timeout, _MIN_TIMEOUT_SECONDS)
     total = max(session.options.total_timeout, timeout * len(session.endpoints))

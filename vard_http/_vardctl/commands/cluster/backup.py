@@ -7,6 +7,8 @@ from pathlib import Path
 import click
 
 from vard_http._command_line.json_output import write_json
+from vard_http._command_line.words import reject_unused
+from vard_http._util.shell import shell_line
 from vard_http._vardctl.goflags import GoCommand
 from vard_http._vardctl.options import positional
 from vard_http._vardctl.output.console import CommandError, ExitCode, command_error, echo_error
@@ -60,6 +62,7 @@ def backup(
         reason = "--backup-wal-dir is not supported: vard_http has no separate WAL directory"
         raise CommandError(ExitCode.BAD_ARGUMENTS, reason)
     if arguments and not data_dir and not backup_dir:
+        reject_unused("without --data-dir", "wal_dir")
         try:
             _download(session, arguments[0], recipient_keys)
         except (TransferError, OSError) as error:
@@ -85,7 +88,9 @@ def backup(
             raise CommandError(ExitCode.BAD_ARGUMENTS, str(error)) from error
         write_json({"data_dir": backup_dir})
     else:
-        raise CommandError(ExitCode.BAD_ARGUMENTS, "Give a FILE, or --data-dir and --backup-dir")
+        got = f"; got both a directory and {shell_line(arguments)}" if arguments else ""
+        reason = f"Give a FILE, or --data-dir and --backup-dir{got}"
+        raise CommandError(ExitCode.BAD_ARGUMENTS, reason)
 
 
 def _download(session: Session, file: str, recipient_keys: Sequence[str]) -> None:

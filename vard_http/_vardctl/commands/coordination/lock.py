@@ -12,14 +12,16 @@ import click
 
 from vard_http._command_line.json_output import is_only_json
 from vard_http._command_line.seconds import Seconds
+from vard_http._command_line.words import reject_unused
 from vard_http._util.escapes import one_line
+from vard_http._util.shell import shell_line, shell_word
 from vard_http._vardctl.api import api_flags
 from vard_http._vardctl.apis.lock_api import Locks
 from vard_http._vardctl.apis.v2.locks import V2Locks
 from vard_http._vardctl.apis.v3.locks import V3Locks
 from vard_http._vardctl.commands.coordination.processes import SignalForwarder, Signalled
 from vard_http._vardctl.json_commands import no_json
-from vard_http._vardctl.options import optional_value_option, yes_option
+from vard_http._vardctl.options import yes_option
 from vard_http._vardctl.output.console import (
     ExitCode,
     command_error,
@@ -59,7 +61,7 @@ _ttl_option = click.option(
     show_default=True,
     help="How long after the last keep-alive the next waiter takes over.",
 )
-_timeout_option = optional_value_option(
+_timeout_option = click.option(
     "--timeout",
     type=Seconds(click.FloatRange(min=0)),
     metavar="SECONDS",
@@ -117,12 +119,19 @@ def lock(
     With --v3, the lock is the same as that of `etcdctl lock NAME`.
     """
     locks = _locks(session, prefix)
+    if command and (revoke or who):
+        flag = "--revoke" if revoke else "--who"
+        reason = f"{flag} does not run a COMMAND: {shell_line(command)}"
+        raise command_error(ExitCode.BAD_ARGUMENTS, reason)
+    if not command:
+        reject_unused("without a COMMAND", "grace")
     if revoke:
-        if command:
-            raise command_error(ExitCode.BAD_ARGUMENTS, "--revoke does not run a COMMAND")
+        reject_unused("with --revoke", "who", "ttl", "timeout")
         locks.revoke(name, confirmed=yes)
         return ExitCode.SUCCESS
+    reject_unused("without --revoke", "yes")
     if who:
+        reject_unused("with --who", "ttl", "timeout")
         locks.show(name)
         return ExitCode.SUCCESS
     if is_only_json():
@@ -174,7 +183,10 @@ def elect(
     --v3, the election is the same as that of `etcdctl elect NAME`.
     """
     if listen == (value is not None):
-        raise command_error(ExitCode.BAD_ARGUMENTS, "give either VALUE, to lead, or --listen")
+        got = "" if value is None else f"; got both --listen and {shell_word(value)}"
+        raise command_error(ExitCode.BAD_ARGUMENTS, f"give either VALUE, to lead, or --listen{got}")
+    if listen:
+        reject_unused("with --listen", "ttl", "timeout")
     election = _locks(session, prefix).election(name, ttl)
     if value is None:
         for leader in election.observe():

@@ -18,7 +18,7 @@ from vard_http._vardctl.apis.transfer import Transfer
 from vard_http._vardctl.apis.v2.transfer import V2Transfer
 from vard_http._vardctl.apis.v3.transfer import V3Transfer
 from vard_http._vardctl.completion import complete_key
-from vard_http._vardctl.options import optional_argument, optional_value_option
+from vard_http._vardctl.options import optional_argument
 from vard_http._vardctl.output.console import (
     ExitCode,
     command_error,
@@ -37,14 +37,14 @@ _DESCRIPTOR_DIRECTORIES: Final = (Path("/dev/fd"), Path("/proc/self/fd"))
 
 @click.command()
 @optional_argument("key", shell_complete=complete_key)
-@optional_value_option(
+@click.option(
     "--format",
     "-f",
     "file_format",
     type=click.Choice(["json", "yaml"]),
     help="[default: yaml if FILE ends in .yaml or .yml, otherwise json]",
 )
-@optional_value_option(
+@click.option(
     "--output",
     "-o",
     type=click.Path(dir_okay=False, path_type=Path),

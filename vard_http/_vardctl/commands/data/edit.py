@@ -15,7 +15,6 @@ from vard_http._util.shell import shell_word
 from vard_http._vardctl.apis.backends import pass_keyspace
 from vard_http._vardctl.apis.keyspace import CONFLICT_ERRORS, Keyspace, KeyState
 from vard_http._vardctl.completion import complete_key
-from vard_http._vardctl.options import optional_value_option
 from vard_http._vardctl.output import escapes
 from vard_http._vardctl.output.console import ExitCode, command_error, echo, echo_error
 from vard_http._vardctl.output.objects import is_kubernetes_object
@@ -25,7 +24,7 @@ _MAX_FILE_SUFFIX_CHARACTERS: Final = 64
 
 @click.command()
 @click.argument("key", shell_complete=complete_key)
-@optional_value_option(
+@click.option(
     "--ttl",
     type=Seconds(click.IntRange(min=1)),
     metavar="SECONDS",

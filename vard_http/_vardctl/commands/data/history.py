@@ -7,6 +7,7 @@ from typing import Any, Final
 
 import click
 
+from vard_http._command_line.words import check_options
 from vard_http._util.formatting import printable_path
 from vard_http._vardctl.api import needs_api
 from vard_http._vardctl.apis.backends import pass_keyspace
@@ -63,6 +64,7 @@ class HistoryCommand(click.Command):
     ) -> click.Context:
         flags = tuple(name for param in self.params for name in param.opts if name.startswith("-"))
         if args[:1] == ["purge"] and not any(argument.startswith(flags) for argument in args):
+            check_options(purge, click.Context(purge, parent), args)
             return purge.make_context(f"{info_name} purge", args[1:], parent, **extra)
         return super().make_context(info_name, args, parent, **extra)
 

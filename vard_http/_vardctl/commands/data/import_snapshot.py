@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Final
 import click
 
 from vard_http._util.escapes import one_line
+from vard_http._vardctl.api import reject_api_flag
 from vard_http._vardctl.goflags import GO_INT, GoCommand
 from vard_http._vardctl.options import no_arguments
 from vard_http._vardctl.output.console import (
@@ -22,7 +23,7 @@ from vard_http._vardctl.output.console import (
     echo_error,
     from_client_error,
 )
-from vard_http._vardctl.session import Session, pass_session
+from vard_http._vardctl.session import V3, Session, pass_session
 from vard_http.client import Client, ClientError, NotFile
 
 if TYPE_CHECKING:
@@ -55,6 +56,7 @@ def import_snapshot(session: Session, snap: str, hidden: Sequence[str], clients:
     FILE is the response of http://HOST:4001/v2/migration/snapshot. Existing keys are overwritten.
     To move from etcd 2 or 3, use `vard-http import`.
     """
+    reject_api_flag("the snapshot has v2 keys", V3)
     if not snap:
         echo("no snapshot file provided (use --snap)")
         raise CommandError(ExitCode.BAD_ARGUMENTS)

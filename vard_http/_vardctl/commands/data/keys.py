@@ -3,16 +3,18 @@
 With the v2 API they behave as etcdctl's commands do.
 """
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from itertools import chain
 from typing import Final
 
 import click
 
+from vard_http._command_line.json_output import is_only_json, write_json
+from vard_http._command_line.words import reject_unused
 from vard_http._util.escapes import one_line
 from vard_http._util.formatting import pluralize, printable_path
 from vard_http._util.terminal import write_lines
-from vard_http._vardctl.api import api_flags
+from vard_http._vardctl.api import api_flags, reject_api_flag
 from vard_http._vardctl.apis.backends import keyspace_of, pass_keyspace
 from vard_http._vardctl.apis.events import print_event, shown_value
 from vard_http._vardctl.apis.keyspace import Conditions, Keyspace
@@ -31,7 +33,9 @@ from vard_http._vardctl.options import (
     yes_option,
 )
 from vard_http._vardctl.output.console import ExitCode, command_error, confirm, echo, echo_error
-from vard_http._vardctl.session import Session, pass_session
+from vard_http._vardctl.output.formatting import encode_field
+from vard_http._vardctl.session import V2, Session, pass_session
+from vard_http.client._tree import text_of
 from vard_http.client.requests import raw
 
 _UINT64_MODULUS: Final = 1 << 64
@@ -63,11 +67,12 @@ def get(
     object in protobuf is shown by its kind, namespace and name.
     """
     keyspace = V3Keyspace(session) if decode else keyspace_of(session)
-    keyspace.check_arguments(arguments, 1)
     key = first_key(arguments)
     if decode:
+        reject_api_flag("--decode reads v3 keys", V2)
         _print_decoded(session, key, prefix=prefix, quorum=quorum, show_secrets=show_secrets)
         return
+    reject_unused("without --decode", "show_secrets")
     if not prefix:
         print_event(session, keyspace.get(key, quorum=quorum, sort=sort))
         return
@@ -129,7 +134,6 @@ def ls(
 
     In v3, the slashes in keys are shown as directories.
     """
-    keyspace.check_arguments(arguments, 1)
     key = arguments[0] if arguments else ""
     if session.options.output != "simple":
         event = keyspace.listing(key, recursive=recursive, sort=sort, quorum=quorum)
@@ -164,8 +168,7 @@ def ls(
     "prev_index",
     type=GO_INT,
     metavar="INDEX",
-    default=0,
-    help="Write only if this is the key's modified index.",
+    help="Write only if this is the key's modified index; with 0, only if the key does not exist.",
 )
 @positional("KEY [VALUE]")
 @pass_keyspace
@@ -176,18 +179,22 @@ def set_key(
     ttl: int | None,
     lease: int | None,
     prev_value: str | None,
-    prev_index: int,
+    prev_index: int | None,
     arguments: Sequence[str],
 ) -> None:
     """Set the value of a key.
 
-    If VALUE is omitted, it is read from standard input. Use `set -- KEY VALUE` if VALUE starts with
-    a dash.
+    If VALUE is omitted, it is read from standard input. Use `set -- KEY VALUE` if VALUE may look
+    like an option.
     """
     if ttl and lease:
         raise command_error(ExitCode.BAD_ARGUMENTS, "give either --ttl or --lease")
-    key, value = _key_and_value(keyspace, arguments)
-    conditions = _conditions(prev_value, prev_index)
+    key, value = first_key(arguments), read_value(arguments)
+    if prev_index == 0:
+        reject_unused("with --swap-with-index 0, which requires a new key", "prev_value")
+        conditions = Conditions(exists=False)
+    else:
+        conditions = _conditions(prev_value, prev_index)
     print_event(session, keyspace.put(key, value, conditions, ttl=ttl, lease=lease or 0))
 
 
@@ -206,7 +213,7 @@ def mk(
 
     If VALUE is omitted, it is read from standard input.
     """
-    key, value = _key_and_value(keyspace, arguments)
+    key, value = first_key(arguments), read_value(arguments)
     if in_order:
         print_event(session, keyspace.append(key, value, ttl))
     else:
@@ -223,7 +230,7 @@ def update(session: Session, keyspace: Keyspace, ttl: int | None, arguments: Seq
 
     If VALUE is omitted, it is read from standard input.
     """
-    key, value = _key_and_value(keyspace, arguments)
+    key, value = first_key(arguments), read_value(arguments)
     print_event(session, keyspace.put(key, value, Conditions(exists=True), ttl=ttl))
 
 
@@ -241,11 +248,11 @@ def update(session: Session, keyspace: Keyspace, ttl: int | None, arguments: Seq
     "prev_index",
     type=GO_INT,
     metavar="INDEX",
-    default=0,
     help="Remove only if this is the key's modified index.",
 )
 @prefix_option
 @yes_option
+@click.option("--dry-run", is_flag=True, help="List the keys without removing them.")
 @positional("KEY")
 @pass_keyspace
 @pass_session
@@ -255,19 +262,27 @@ def rm(
     directory: bool,
     recursive: bool,
     prev_value: str | None,
-    prev_index: int,
+    prev_index: int | None,
     prefix: bool,
     yes: bool,
+    dry_run: bool,
     arguments: Sequence[str],
 ) -> None:
     """Remove a key or a directory.
 
     With --prefix and an empty KEY, it asks before it removes all keys.
+
+    A dry run fails where the removal would, but it needs the permission to read, and does not check
+    the permission to write.
     """
-    keyspace.check_arguments(arguments, 1)
+    if prev_index == 0:
+        raise command_error(ExitCode.BAD_ARGUMENTS, "--with-index is 0, which no key has")
     scope = scope_of(recursive=recursive, prefix=prefix)
     conditions = _conditions(prev_value, prev_index)
     key = first_key(arguments)
+    if dry_run:
+        _print_preview(keyspace.preview_delete(key, scope, conditions, directory=directory))
+        return
     if prefix and not (key or yes) and isinstance(keyspace, V3Keyspace):
         confirm("delete all v3 keys")
     event = keyspace.delete(key, scope, conditions, directory=directory)
@@ -276,11 +291,13 @@ def rm(
         echo_error(f"{pluralize(event.node['deleted'], 'key', 'keys')} deleted")
 
 
-def _key_and_value(keyspace: Keyspace, arguments: Sequence[str]) -> tuple[str, str]:
-    keyspace.check_arguments(arguments, 2)
-    return first_key(arguments), read_value(arguments)
+def _print_preview(keys: Iterator[bytes]) -> None:
+    if is_only_json():
+        write_json({"plan": [{"action": "remove", **encode_field("key", key)} for key in keys]})
+    else:
+        write_lines(f"would remove {one_line(text_of(key))}" for key in keys)
 
 
-def _conditions(value: str | None, index: int) -> Conditions:
-    """Converts the flags. etcdctl casts the index to uint64, and treats 0 as no condition."""
-    return Conditions(value, index % _UINT64_MODULUS or None)
+def _conditions(value: str | None, index: int | None) -> Conditions:
+    """Converts the flags. As in etcdctl, the index is cast to uint64."""
+    return Conditions(value, None if index is None else index % _UINT64_MODULUS)

@@ -25,7 +25,6 @@ from vard_http._vardctl.apis.transfer import Load
 from vard_http._vardctl.apis.v2.transfer import V2Transfer
 from vard_http._vardctl.apis.v3.transfer import V3Transfer
 from vard_http._vardctl.completion import complete_key
-from vard_http._vardctl.options import optional_value_option
 from vard_http._vardctl.output.console import (
     CommandError,
     ExitCode,
@@ -46,7 +45,7 @@ _CONFLICT_ADVICE: Final = {
 
 @click.command()
 @click.argument("file", type=click.File("rb"), default="-")
-@optional_value_option(
+@click.option(
     "--to",
     metavar="KEY",
     shell_complete=complete_key,
@@ -60,7 +59,7 @@ _CONFLICT_ADVICE: Final = {
     help="create: change no existing node, and write nothing if one differs. overwrite: also change"
     " values and TTLs. replace: also remove nodes that are not in the file.",
 )
-@optional_value_option(
+@click.option(
     "--format",
     "-f",
     "file_format",

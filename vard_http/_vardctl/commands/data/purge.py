@@ -13,10 +13,11 @@ from vard_http._command_line.json_output import write_json
 from vard_http._command_line.seconds import Seconds
 from vard_http._util.escapes import one_line
 from vard_http._util.formatting import printable_path
+from vard_http._vardctl.api import reject_api_flag
 from vard_http._vardctl.apis.membership import locate_members
 from vard_http._vardctl.options import optional_argument
 from vard_http._vardctl.output.console import ExitCode, ask, command_error, echo, echo_error
-from vard_http._vardctl.session import Session, pass_session
+from vard_http._vardctl.session import V2, V3, Session, pass_session
 from vard_http.client import Client, ClientError, Member, Response
 from vard_http.client.requests import Call, get_request, json_request
 
@@ -45,6 +46,7 @@ def purge(session: Session, prefix: str, yes: bool, wait: float) -> None:
     have not been compacted, so compact first. Each member then copies its database file, and does
     not serve meanwhile. With auth enabled, only root may purge.
     """
+    reject_api_flag("a purge covers both APIs", V2, V3)
     raw_prefix = os.fsencode(prefix)
     scope = f"the keys that begin with {printable_path(raw_prefix)}" if raw_prefix else "all keys"
     if not yes:

@@ -13,7 +13,7 @@ from vard_http._util.terminal import Styled, write
 from vard_http._vardctl.apis.backends import pass_keyspace
 from vard_http._vardctl.apis.keyspace import Keyspace
 from vard_http._vardctl.completion import complete_key
-from vard_http._vardctl.options import optional_argument, optional_value_option, quorum_option
+from vard_http._vardctl.options import optional_argument, quorum_option
 from vard_http._vardctl.output.formatting import output_width
 from vard_http._vardctl.output.objects import preview
 from vard_http.client._tree import Tree, TreeEntry
@@ -23,9 +23,7 @@ _MIN_VALUE_COLUMNS: Final = 10
 
 @click.command()
 @optional_argument("key", shell_complete=complete_key)
-@optional_value_option(
-    "--depth", "-L", type=click.IntRange(min=0), metavar="N", help="Draw only N levels."
-)
+@click.option("--depth", "-L", type=click.IntRange(min=0), metavar="N", help="Draw only N levels.")
 @click.option("--values/--no-values", default=True, help="Show shortened values, or omit them.")
 @quorum_option
 @pass_keyspace

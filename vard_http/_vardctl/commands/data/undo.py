@@ -35,7 +35,6 @@ from vard_http._vardctl.commands.data.diff import (
 )
 from vard_http._vardctl.completion import complete_key
 from vard_http._vardctl.options import (
-    optional_value_option,
     prefix_option,
     scope_of,
     show_secrets_option,
@@ -87,7 +86,7 @@ class _Undo(NamedTuple):
 @click.option("--dry-run", is_flag=True, help="Show the changes without making them.")
 @history_from_option
 @backup_options("--from", "Take the old values from this backup file or location.")
-@optional_value_option(
+@click.option(
     "--at", metavar="WHEN", help="With --from: a time, an age or a v3 revision. [default: newest]"
 )
 @click.option(

@@ -19,7 +19,7 @@ from vard_http._vardctl.apis.backends import pass_keyspace
 from vard_http._vardctl.apis.events import KeyEvent, print_event
 from vard_http._vardctl.apis.keyspace import Keyspace
 from vard_http._vardctl.goflags import GO_INT, GoCommand
-from vard_http._vardctl.options import first_key, positional, prefix_option, scope_of
+from vard_http._vardctl.options import first_key, positional, prefix_option, reject_extra, scope_of
 from vard_http._vardctl.output.console import (
     CommandError,
     ExitCode,
@@ -35,12 +35,20 @@ from vard_http.client.requests import raw
 _MAX_VARIABLE_BYTES: Final = 128 << 10
 """Linux starts no program with a longer variable, including its name."""
 
+
+def _check_index(_ctx: click.Context, _parameter: click.Parameter, index: int) -> int:
+    if index < 0:
+        raise command_error(ExitCode.BAD_ARGUMENTS, f"--after-index {index} is negative")
+    return index
+
+
 _after_index_option = click.option(
     "--after-index",
     type=GO_INT,
     metavar="INDEX",
     default=0,
-    help="Start with the first change after this index or revision.",
+    callback=_check_index,
+    help="Start with the first change after this index or revision. 0 means from now on.",
 )
 _recursive_option = click.option(
     "--recursive", "-r", is_flag=True, help="Also watch all keys below KEY."
@@ -69,7 +77,6 @@ def watch(
     On a terminal, each line also has the time and the previous value. In a pipe, or with an
     `--output` other than simple, the output is the same as etcdctl's.
     """
-    keyspace.check_arguments(arguments, 1)
     key = first_key(arguments)
     scope = scope_of(recursive=recursive, prefix=prefix)
     interactive = sys.stdout.isatty() and session.options.output == "simple"
@@ -124,10 +131,11 @@ def exec_watch(
     The value is also the command's standard input. ETCD_WATCH_VALUE is unset if the value has a
     zero byte or about 128 KiB. For such a key, there is ETCD_WATCH_KEY_BASE64.
     """
-    if len(arguments) < 2:
+    if len(arguments) < 2 or arguments[1:] == ("--",):
         raise command_error(ExitCode.BAD_ARGUMENTS, "key and command to exec required")
     if "--" in arguments[1:]:
         key = first_key(arguments)
+        reject_extra(arguments[: arguments.index("--", 1)], 1)
         command = arguments[2:]
     else:
         key = first_key(arguments[-1:])

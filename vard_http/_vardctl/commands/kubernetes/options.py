@@ -1,7 +1,7 @@
 """The options and arguments that the Kubernetes commands share."""
 
 import functools
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from typing import Any
 
 import click
@@ -9,6 +9,7 @@ import click
 from vard_http._kubernetes.objects import CLUSTER_IDENTITY, Object
 from vard_http._protobuf.kubernetes import DEFAULT_PREFIX
 from vard_http._util.formatting import printable_path
+from vard_http._util.shell import shell_line
 from vard_http._vardctl.api import v3_only
 from vard_http._vardctl.apis.backups import backup_options
 from vard_http._vardctl.apis.v3.standby_history import (
@@ -54,7 +55,7 @@ def pass_history(function: Callable[..., None]) -> Callable[..., None]:
     return call
 
 
-def kind_and_name(words: Iterable[str]) -> tuple[str, str]:
+def kind_and_name(words: Sequence[str]) -> tuple[str, str]:
     """Returns the kind and the name in `deployment web` or `deployment/web`.
 
     Raises CommandError.
@@ -63,6 +64,8 @@ def kind_and_name(words: Iterable[str]) -> tuple[str, str]:
         case [kind, name] if kind and name:
             return kind, name
     reason = "expected a kind and a name, such as `namespace shop` or `deployment web`"
+    if words:
+        reason += f"; got {shell_line(words)}"
     raise command_error(ExitCode.BAD_ARGUMENTS, reason)
 
 

@@ -14,6 +14,7 @@ from typing import Final
 
 import click
 
+from vard_http._vardctl.api import reject_api_flag
 from vard_http._vardctl.commands.monitoring.bench_report import (
     Results,
     build_report,
@@ -29,7 +30,7 @@ from vard_http._vardctl.output.console import (
     echo_json,
     spinner,
 )
-from vard_http._vardctl.session import Session, pass_session
+from vard_http._vardctl.session import V3, Session, pass_session
 from vard_http.client import AsyncClient, ClientError, KeyNotFound, Result
 from vard_http.client import keys as calls
 from vard_http.client.requests import Call, clean_key
@@ -153,6 +154,7 @@ def bench(
     endpoints. All keys are written once before the measurement starts. Ctrl-C stops early and
     prints the results so far. The exit status is 1 if a request failed.
     """
+    reject_api_flag("this command measures the v2 API", V3)
     for name, value, minimum in (
         ("--connections", connections, 1),
         ("--keys", keys, 1),

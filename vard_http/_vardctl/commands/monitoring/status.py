@@ -9,6 +9,7 @@ import click
 from rich.live import Live
 from rich.text import Text
 
+from vard_http._command_line.words import reject_unused
 from vard_http._monitoring.diagnosis.metrics import ApiMetrics
 from vard_http._monitoring.diagnosis.poll import Observer, Prober
 from vard_http._monitoring.diagnosis.snapshot import ClusterSnapshot, PollFailure, Sample
@@ -47,6 +48,8 @@ def status(session: Session, watch: bool, interval: float) -> int:
     The exit status is 0 if all members respond and there is a leader, 2 if none responds, and
     otherwise 5. With --watch it is 0.
     """
+    if not watch:
+        reject_unused("without --watch", "interval")
     if watch:
         with interruptible():
             run_with_prober(session, lambda prober: _watch(session, prober, interval))

@@ -10,6 +10,7 @@ from rich.text import Text
 
 from vard_http._api.common.accounting.traffic import MAX_WINDOW_SECONDS
 from vard_http._command_line.json_output import is_only_json
+from vard_http._command_line.words import reject_unused
 from vard_http._monitoring.diagnosis.snapshot import ClusterSnapshot, Sample
 from vard_http._monitoring.reports.messages import (
     MAX_TRAFFIC_ROWS,
@@ -114,6 +115,8 @@ def top(
     cluster. In a pipe, with --once or as JSON, it prints once. The exit status is 2 if no member
     responds.
     """
+    if once:
+        reject_unused("with --once", "interval")
     if interval < _MIN_INTERVAL_SECONDS:
         reason = f"--interval must be at least {_MIN_INTERVAL_SECONDS:g}s"
         raise command_error(ExitCode.BAD_ARGUMENTS, reason)
