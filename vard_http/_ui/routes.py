@@ -19,6 +19,7 @@ from vard_http._api.common.request import (
 from vard_http._api.common.route_table import Handler, Route
 from vard_http._api.http.routing import check_body
 from vard_http._api.http.service import Service
+from vard_http._api.http.sites import CSRF_HEADER
 from vard_http._api.v2 import members
 from vard_http._api.v2.admin_access import require_administrator
 from vard_http._api.v2.keys import MAX_FORM_BYTES
@@ -40,10 +41,7 @@ _FORWARD_TIMEOUT_SECONDS: Final = 10.0
 
 _READ_METHODS: Final = (b"GET", b"HEAD")
 
-_CSRF_HEADER: Final = b"x-vard-ui"
-"""A form cannot send this header, and a script from another origin needs a preflight for it."""
-
-_ALLOWED_HEADERS: Final = (b"authorization", b"content-type", b"grpc-metadata-token", _CSRF_HEADER)
+_ALLOWED_HEADERS: Final = (b"authorization", b"content-type", b"grpc-metadata-token", CSRF_HEADER)
 _PREFLIGHT: Final[Headers] = (
     (b"Access-Control-Allow-Headers", b", ".join(_ALLOWED_HEADERS)),
     (b"Access-Control-Allow-Methods", b"GET, PUT, POST, DELETE"),
@@ -127,8 +125,8 @@ async def _with_cors(handler: Handler, service: Service, request: Request) -> Re
 
 
 async def _call_unless_form(handler: Handler, service: Service, request: Request) -> Response:
-    if request.method != b"GET" and _CSRF_HEADER not in request.headers:
-        return message_response(403, f"The header {_CSRF_HEADER.decode()} is missing")
+    if request.method != b"GET" and CSRF_HEADER not in request.headers:
+        return message_response(403, f"The header {CSRF_HEADER.decode()} is missing")
     return await handler(service, request)
 
 

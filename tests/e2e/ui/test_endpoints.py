@@ -376,7 +376,7 @@ async def test_hosts_outside_the_whitelist_are_rejected() -> None:
         async with listening(service) as port:
             member = Member(node, port, session)
             for path in ("/ui", "/ui/status"):
-                assert (await member.request(path))[0] == 421
+                assert (await member.request(path, headers={"Host": "other.example"}))[0] == 421
                 assert (await member.request(path, headers={"Host": "ui.example"}))[0] == 200
 
 

@@ -33,6 +33,14 @@ class PrefixProxy(Proxy):
         await super().forward(connection, writer, data)
 
 
+class PortRemovingProxy(Proxy):
+    """Sends the Host header without its port, like nginx with `proxy_set_header Host $host`."""
+
+    async def forward(self, connection, writer, data):
+        data = re.sub(rb"\r\nHost: proxy.test:\d+", b"\r\nHost: proxy.test", data)
+        await super().forward(connection, writer, data)
+
+
 def use_every_view(page, apis):
     """Writes a key in each API, and finds it in the other views. A lock must be held."""
     open_events(page)
@@ -75,3 +83,13 @@ def test_the_page_stays_below_the_prefix_of_a_proxy(browser, path):
             sign_in(page, "ann")
             use_every_view(page, (2, 3))
     assert proxy.strays == []
+
+
+def test_the_page_writes_through_a_proxy_that_removes_the_port(browser):
+    flags = ["--bcrypt-cost=4", "--host-whitelist=proxy.test"]
+    with start_server("vard", flags) as server, PortRemovingProxy(server.port) as proxy:
+        contend(server, b"/ann/lock")
+        add_users(server)
+        with open_page(browser, f"http://proxy.test:{proxy.port}") as page:
+            sign_in(page, "ann")
+            use_every_view(page, (2, 3))

@@ -19,6 +19,8 @@ FLAGS: Final = (
     "--disable-background-networking",
     "--disable-component-update",
     "--disable-sync",
+    # Unlike localhost, this name is no secure context, so requests to it have no Sec-Fetch-Site.
+    "--host-resolver-rules=MAP proxy.test 127.0.0.1",
 )
 TIMEOUT_MS: Final = 1000 * TIMEOUT_SECONDS
 

@@ -7,6 +7,7 @@ and only the Host header reveals it.
 """
 
 import ipaddress
+import re
 import socket
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
@@ -26,20 +27,34 @@ Headers = Mapping[bytes, bytes]
 
 _LOOPBACK_NAMES: Final = ("localhost", "127.0.0.1", "[::1]")
 
-_MISDIRECTED: Final = b"""
-etcd received your request, but the Host header was unrecognized.
+_LOCAL_ALIASES: Final = (
+    *("localhost", "localhost.localdomain", "ip6-localhost", "ip6-loopback"),
+    *("localhost4", "localhost4.localdomain4", "localhost6", "localhost6.localdomain6"),
+    *("host.docker.internal", "host.containers.internal"),
+)
+"""Nobody can register these names, which hosts files and container runtimes give to a machine."""
 
-To fix this, choose one of the following options:
-- Enable TLS, then any HTTPS request will be allowed.
-- Add the hostname you want to use to the whitelist in settings.
-  - e.g. etcd --host-whitelist %b
+CSRF_HEADER: Final = b"x-vard-ui"
+"""A form cannot send this header, and a script from another origin needs a preflight for it."""
 
-This requirement has been added to help prevent "DNS Rebinding" attacks (CVE-2018-5702).
-"""
+_UI_SCRIPT: Final = re.compile(rb"/ui/[\w-]+\.js")
+
+_MISDIRECTED: Final = b"""\
+vard-http does not know the name %b in the Host header.
+
+To be served, use https or an IP address, or add the name to the server's --host-whitelist.
+With such a list, all ports without TLS serve only addresses, localhost, the members' own names and
+the listed ones, so list every further name that your clients use.
+
+This prevents DNS rebinding attacks (CVE-2018-5702)."""
 
 _FOREIGN_PAGE: Final = "Another site's page may not use this API, unless --cors lists that site"
 _FOREIGN_TO_UI: Final = (
-    "Origin not allowed: open the page at a client URL of the cluster, or add its host to"
+    "Origin not allowed: another site's page may not use the web UI. A proxy in front of the web UI"
+    " has to pass on the browser's Host header, in nginx with `proxy_set_header Host $http_host`"
+)
+_UNKNOWN_TO_UI: Final = (
+    "Host not allowed: open the page at a client URL of the cluster, or add its host to"
     " --host-whitelist"
 )
 
@@ -97,20 +112,20 @@ class SitePolicy:
             return without_cors(plain_error(421, _MISDIRECTED % name))
         origin = headers.get(b"origin")
         is_from_browser = origin is not None or b"sec-fetch-site" in headers
-        is_foreign = is_from_browser and not _is_users_own(method, headers, reach)
+        is_foreign = is_from_browser and not _is_users_own(method, path, headers, reach)
         if path.startswith(b"/ui") and path[3:4] in (b"", b"/"):
             # If its member fails, the page turns to the others. --cors does not apply.
-            if (is_foreign and not self._is_members(origin)) or not self._knows(host):
+            if not self._knows(host):
+                return without_cors(message_response(403, _UNKNOWN_TO_UI))
+            if is_foreign and not self._is_members(origin):
                 return without_cors(message_response(403, _FOREIGN_TO_UI))
         elif is_foreign and not self._lists(origin, reach):
             return without_cors(message_response(403, _FOREIGN_PAGE))
         return None
 
     def _serves_host(self, host: bytes, reach: Reach) -> bool:
-        if reach is Reach.LOOPBACK:
+        if reach is Reach.LOOPBACK or (reach is Reach.NETWORK and self._binds_network):
             return _cannot_be_rebound(host) or b"*" in self._listed or self._knows(host)
-        if reach is Reach.NETWORK and self._binds_network:
-            return b"*" in self._listed or without_port(host) in self._listed
         return True
 
     def _knows(self, host: bytes) -> bool:
@@ -161,7 +176,7 @@ def _own_urls(config: Config) -> list[str]:
     return [*config.advertise_client_urls, *config.initial_advertise_peer_urls]
 
 
-def _is_users_own(method: bytes, headers: Headers, reach: Reach) -> bool:
+def _is_users_own(method: bytes, path: bytes, headers: Headers, reach: Reach) -> bool:
     """Returns whether a browser's request comes from a page of this server, or follows a link."""
     origin = headers.get(b"origin")
     if site := headers.get(b"sec-fetch-site"):
@@ -170,14 +185,21 @@ def _is_users_own(method: bytes, headers: Headers, reach: Reach) -> bool:
     # Browsers omit that header for WebSockets and for most URLs without TLS. Behind a proxy that
     # ends TLS the page has https, but anybody on the network can forge the http page of a TLS port.
     schemes = (b"https://",) if reach is Reach.TLS else (b"http://", b"https://")
-    return origin in [scheme + headers.get(b"host", b"").lower() for scheme in schemes]
+    own_origins = [scheme + headers.get(b"host", b"").lower() for scheme in schemes]
+    if origin in own_origins:
+        return True
+    # A proxy may remove the port from Host. A page on another port of that host gains nothing by
+    # this: it fails the preflight for the header, and the scripts are public.
+    is_harmless = CSRF_HEADER in headers or _UI_SCRIPT.fullmatch(path) is not None
+    return is_harmless and (origin or b"").rpartition(b":")[0] in own_origins
 
 
 @lru_cache(maxsize=8)
 def _cannot_be_rebound(host: bytes) -> bool:
-    """Returns whether a Host header is localhost, an address, or empty as no browser sends it."""
-    name = without_port(host).decode("latin-1").lower()
-    return name in ("", "localhost", "localhost.") or is_ip(name.strip("[]").partition("%")[0])
+    """Returns whether a Host header is a local name, an address, or empty as in no browser."""
+    name = without_port(host).decode("latin-1").lower().removesuffix(".")
+    is_local = name in _LOCAL_ALIASES or name.endswith(".localhost")
+    return not name or is_local or is_ip(name.strip("[]").partition("%")[0])
 
 
 def _name_in(url: str) -> bytes:

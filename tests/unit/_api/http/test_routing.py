@@ -162,10 +162,9 @@ def test_without_v2_its_paths_are_not_found() -> None:
         (b"good", 200),
         (b"good:1", 200),
         (b"::1", 200),
-        (b"[::1]", 421),
         (b"[::1]:1", 200),
-        (b"Good", 421),
-        (b"", 421),
+        (b"bad", 421),
+        (b"x.good:1", 421),
     ],
 )
 def test_hosts_outside_the_whitelist_get_a_421(host: bytes, status: int) -> None:
@@ -174,9 +173,8 @@ def test_hosts_outside_the_whitelist_get_a_421(host: bytes, status: int) -> None
     assert response.status == status
     if status == 421:
         assert not response.cors
-        assert response.body.startswith(b"\netcd received your request, but the Host header was")
-        assert b'--host-whitelist "%b"\n' % without_port(host) in response.body
-        assert response.body.endswith(b"(CVE-2018-5702).\n\n")
+        assert b'vard-http does not know the name "%b"' % without_port(host) in response.body
+        assert b"--host-whitelist" in response.body
         assert (b"X-Content-Type-Options", b"nosniff") in response.headers
     assert direct_response(b"OPTIONS", b"/", None, service).status == 200
 

@@ -72,6 +72,33 @@ def test_the_page_without_tls_is_foreign_to_a_port_with_tls():
 
 
 @pytest.mark.parametrize(
+    ("host", "origin", "expected"),
+    [
+        ("own.example", "http://own.example:8080", 200),
+        ("[::1]", "http://[::1]:8080", 200),
+        ("own.example:2379", "http://own.example:8080", 403),
+        ("own.example", "http://evil.example:8080", 403),
+    ],
+)
+def test_the_uis_header_makes_up_for_a_port_that_a_proxy_has_removed(host, origin, expected):
+    assert status(UI, host=host, origin=origin, x_vard_ui="1") == expected
+    assert status(b"/ui/app.js", method=b"GET", host=host, origin=origin) == expected
+    assert status(b"/ui/v2/keys/app.js", method=b"GET", host=host, origin=origin) == 403
+    assert status(UI, host=host, origin=origin) == 403
+    assert status(UI, method=b"OPTIONS", host=host, origin=origin) == 403
+
+
+@pytest.mark.parametrize(
+    ("host", "advice"), [(b"10.0.0.1:2379", b"$http_host"), (b"proxy.example", b"--host-whitelist")]
+)
+def test_the_ui_advises_what_is_missing_behind_a_proxy(host, advice):
+    headers = {b"host": host, b"origin": b"http://proxy.example"}
+    assert advice in SitePolicy().refusal(b"PUT", UI, headers, Reach.NETWORK).body
+    advised = SitePolicy(host_whitelist=["proxy.example"])
+    assert advised.refusal(b"PUT", UI, headers | {b"host": b"proxy.example"}, Reach.NETWORK) is None
+
+
+@pytest.mark.parametrize(
     "origin", ["https://b.example", "http://localhost:2379", "http://[::1]:2379"]
 )
 def test_another_members_page_may_use_only_the_ui(origin):
@@ -103,15 +130,26 @@ def test_only_a_named_site_may_use_a_client_certificate():
 
 @pytest.mark.parametrize(
     "host",
-    ["localhost:1", "LOCALHOST", "10.9.9.9", "[::1]:2", "[::1]", "own.example", "b.example:1", ""],
+    [
+        *("localhost:1", "LOCALHOST", "localhost.", "kv.localhost:1", "localhost.localdomain"),
+        *("ip6-localhost", "host.docker.internal:2379", "10.9.9.9", "[::1]:2", "[::1]"),
+        *("own.example", "b.example:1", ""),
+    ],
 )
-def test_loopback_answers_to_localhost_addresses_and_the_members_names(host):
-    assert status(host=host) == status(UI, host=host) == 200
-    assert status(host=host, flags=["--host-whitelist=more.example"]) == 200
+@pytest.mark.parametrize("flags", [[], ["--host-whitelist=more.example"]])
+def test_local_names_addresses_and_the_members_names_are_always_served(host, flags):
+    assert {status(path, reach, flags, host=host) for path in (API, UI) for reach in Reach} == {200}
 
 
 @pytest.mark.parametrize(
-    "host", ["evil.example:2379", "localhost.evil.example", "127.0.0.1.nip.io"]
+    "host",
+    [
+        "evil.example:2379",
+        "localhost.evil.example",
+        "127.0.0.1.nip.io",
+        "notlocalhost",
+        "a.internal",
+    ],
 )
 def test_another_name_needs_the_whitelist_only_on_loopback_and_for_the_ui(host):
     name = host.partition(":")[0]
@@ -123,7 +161,7 @@ def test_another_name_needs_the_whitelist_only_on_loopback_and_for_the_ui(host):
 
 def test_a_whitelist_binds_the_listeners_on_the_network_as_in_etcd():
     flags = ["--host-whitelist=good"]
-    assert [status(API, Reach.NETWORK, flags, host=host) for host in ("good:1", "10.0.0.1")] == [
+    assert [status(API, Reach.NETWORK, flags, host=host) for host in ("Good:1", "bad")] == [
         200,
         421,
     ]
