@@ -53,10 +53,13 @@ def test_a_password_change_without_a_password_keeps_the_old_one(message):
 @pytest.mark.parametrize(
     "message", [{}, {"password": ""}, {"passwd": "misspelt"}, {"options": {"no_password": False}}]
 )
-def test_a_user_is_not_added_with_the_empty_password(message):
+def test_a_user_who_is_added_without_a_password_cannot_log_in_until_one_is_set(message):
     with start_server("vard", ["--bcrypt-cost=4"]) as server:
         enable_auth(server)
         token = log_in(server, "root")
-        response = post_v3(server, "auth/user/add", token=token, name="new", **message)
-        assert "the new password is empty" in response.get("error", "")
-        assert "new" not in post_v3(server, "auth/user/list", token=token)["users"]
+        assert "error" not in post_v3(server, "auth/user/add", token=token, name="new", **message)
+        for password in ("", "misspelt"):
+            response = post_v3(server, "auth/authenticate", name="new", password=password)
+            assert "authentication failed" in response.get("error", "")
+        post_v3(server, "auth/user/changepw", token=token, name="new", password="later")
+        assert "token" in post_v3(server, "auth/authenticate", name="new", password="later")

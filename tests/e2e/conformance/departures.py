@@ -31,10 +31,8 @@ CORS_AS_IN_ETCD = "--cors=*"
 
 NEEDS_AUTH = "as in 3.4.42, an unauthenticated client is rejected"
 LATER_RPC = "the RPCs and paths of later versions are served under every claim"
-EMPTY_PASSWORD = "UserAdd with the empty password is rejected"
 V3_DEPARTURES: Mapping[str, Mapping[int, str]] = {
-    "auth-crud": dict.fromkeys((12, 56, 57), EMPTY_PASSWORD),
-    "auth-nopassword": dict.fromkeys(range(12, 16), EMPTY_PASSWORD),
+    "auth-nopassword": dict.fromkeys((14, 15), "nobody can log in with the empty password"),
     "auth-tokens": dict.fromkeys((21, 23), "as in 3.5.32, a token may follow the word Bearer"),
     "gw-headers": dict.fromkeys((0, 1), "a site that --cors does not list is refused"),
     "gw-paths": dict.fromkeys((11, 12, 13), LATER_RPC),

@@ -39,6 +39,7 @@ from vard_http._statemachine.mvcc.store import MvccStore
 from vard_http._statemachine.v2 import StoreError
 from vard_http._statemachine.v2.auth_model import ACCEPTED_BCRYPT_HASH
 from vard_http._util.futures import shielded
+from vard_http._util.randomness import secure_rng
 
 _BCRYPT_PREFIX: Final = "$2"
 
@@ -60,6 +61,9 @@ _UNUSABLE_HASH: Final = Status(
     INVALID_ARGUMENT,
     "auth: hashedPassword is not a bcrypt hash with a cost from 4 to 14, or to --bcrypt-cost",
 )
+
+_UNKNOWN_PASSWORD_BYTES: Final = 32
+"""A user who is added without a password gets a random one of this size, which nobody learns."""
 
 _NO_NEW_PASSWORD: Final = Status(INVALID_ARGUMENT, "auth: the new password is empty")
 
@@ -183,6 +187,10 @@ class AuthService(RpcService):
         if options is not None and options.no_password:
             request.hashedPassword = ""
         elif request.name:  # The store rejects an empty name, so hashing would be wasted.
+            is_new_user = isinstance(request, pb.AuthUserAddRequest)
+            if is_new_user and not (request.password or request.hashedPassword):
+                # etcd would let anybody log in. With `no_password`, the user could never get one.
+                request.password = secure_rng.randbytes(_UNKNOWN_PASSWORD_BYTES).hex()
             request.hashedPassword = await self._hash_of(request.password, request.hashedPassword)
         request.password = ""
         return await call_locally(call, self._executor.propose, request)
