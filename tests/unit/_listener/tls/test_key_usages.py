@@ -15,9 +15,12 @@ from vard_http._listener.tls.self_test import shake_hands
 
 SERVER = x509.ExtendedKeyUsageOID.SERVER_AUTH
 CLIENT = x509.ExtendedKeyUsageOID.CLIENT_AUTH
+NS_CERT_TYPE = x509.ObjectIdentifier("2.16.840.1.113730.1.1")
+# Each is a BIT STRING of one byte, whose last six bits are unused.
+NS_SERVER, NS_CLIENT_AND_SERVER = b"\x03\x02\x06\x40", b"\x03\x02\x06\xc0"
 
 
-def settings_with(directory, *, signs, extended):
+def settings_with(directory, *, signs=True, extended=(SERVER, CLIENT), cert_type=None):
     """Returns the settings of a peer whose keyUsage is Kubernetes', perhaps with signatures."""
     ca = trustme.CA(key_type=trustme.KeyType.RSA)
     ca.cert_pem.write_to_path(directory / "ca.pem")
@@ -31,6 +34,9 @@ def settings_with(directory, *, signs, extended):
         x509.ExtendedKeyUsage(extended),
     ):
         builder = builder.add_extension(extension, critical=False)
+    if cert_type:
+        extension = x509.UnrecognizedExtension(NS_CERT_TYPE, cert_type)
+        builder = builder.add_extension(extension, critical=False)
     key = serialization.load_pem_private_key(ca.private_key_pem.bytes(), None)
     certificate = builder.sign(key, hashes.SHA256())
     Path(pair.cert_file).write_bytes(certificate.public_bytes(serialization.Encoding.PEM))
@@ -40,22 +46,25 @@ def settings_with(directory, *, signs, extended):
 
 
 @pytest.mark.parametrize(
-    ("signs", "extended", "lack"),
+    ("fault", "lack"),
     [
-        (False, [SERVER, CLIENT], "digitalSignature in its extension keyUsage"),
-        (True, [SERVER], "clientAuth in its extension extendedKeyUsage"),
+        ({"signs": False}, "digitalSignature in its extension keyUsage"),
+        ({"extended": [SERVER]}, "clientAuth in its extension extendedKeyUsage"),
+        ({"cert_type": NS_SERVER}, "client in its extension nsCertType"),
     ],
 )
-def test_the_start_and_the_handshake_name_the_usage(signs, extended, lack, tmp_path, caplog):
-    tls = TlsContexts(settings_with(tmp_path, signs=signs, extended=extended))
+def test_the_start_and_the_handshake_name_the_usage(fault, lack, tmp_path, caplog):
+    tls = TlsContexts(settings_with(tmp_path, **fault))
     tls.report_unusable_client_certificate()
     assert lack in caplog.text
-    with pytest.raises(ssl.SSLError, match=lack.split()[0]):
+    with pytest.raises(ssl.SSLError, match=lack.split()[0]) as raised:
         shake_hands(tls, tls, "localhost")
+    assert lack.split()[-1] in str(raised.value)
 
 
-def test_a_usable_certificate_is_not_reported(tmp_path, caplog):
-    tls = TlsContexts(settings_with(tmp_path, signs=True, extended=[SERVER, CLIENT]))
+@pytest.mark.parametrize("cert_type", [None, NS_CLIENT_AND_SERVER])
+def test_a_usable_certificate_is_not_reported(cert_type, tmp_path, caplog):
+    tls = TlsContexts(settings_with(tmp_path, cert_type=cert_type))
     tls.report_unusable_client_certificate()
     shake_hands(tls, tls, "localhost")
     assert not caplog.text
