@@ -23,12 +23,14 @@ NO_V3_KEYS: Final = UserPermissions(())
 
 
 class Identity(msgspec.Struct, frozen=True, gc=False):
-    """Says who a client has proved to be. It outlasts the token or the password that proved it."""
+    """Says who a client has proved to be. It outlasts the token that proved it."""
 
     v2_user: bytes = b""
     v3_user: str = ""
     certificate_names: tuple[bytes, ...] = ()
     """These count in an API in which the client has not logged in."""
+    password_hash: bytes = b""
+    """If a password was the proof, the identity holds only while the user has this stored hash."""
 
     @property
     def name(self) -> bytes:
@@ -39,6 +41,18 @@ class Identity(msgspec.Struct, frozen=True, gc=False):
     def v3_name(self) -> str:
         certified = self.certificate_names[0] if self.certificate_names else b""
         return self.v3_user or certified.decode("utf-8", "surrogateescape")
+
+    def holds_for(self, stored_hash: bytes) -> bool:
+        """Returns whether the login is still valid, given its user's present password hash."""
+        return self.password_hash in (b"", stored_hash)
+
+
+def v3_login(
+    accounts: v3_auth.AuthStore, name: str, certificate_names: tuple[bytes, ...] = ()
+) -> Identity:
+    """Returns the identity of a client who knows the present password of a v3 user."""
+    user = accounts.users.get(name)
+    return Identity(b"", name, certificate_names, b"" if user is None else user.password)
 
 
 class V2Rights(msgspec.Struct, frozen=True):
@@ -99,7 +113,7 @@ class Protection:
         return user is not None and auth_model.ROOT in (user.roles or ())
 
     def is_v3_root(self, identity: Identity) -> bool:
-        user = self.v3_accounts.users.get(identity.v3_name)
+        user = self._v3_user(identity)
         return user is not None and v3_auth.ROOT in user.roles
 
     def v2_rights(self, identity: Identity) -> V2Rights:
@@ -120,9 +134,17 @@ class Protection:
         accounts = self.v3_accounts
         if not accounts.enabled or self.is_v3_root(identity):
             return ALL_V3_KEYS
-        name = identity.v3_name
-        return accounts.permissions_of_user(name) if name in accounts.users else NO_V3_KEYS
+        user = self._v3_user(identity)
+        return NO_V3_KEYS if user is None else accounts.permissions_of_user(user.name)
 
     def _v2_user(self, identity: Identity) -> auth_model.User | None:
-        names = (identity.v2_user,) if identity.v2_user else identity.certificate_names
-        return self.v2_accounts.first_user(names)
+        if not identity.v2_user:
+            return self.v2_accounts.first_user(identity.certificate_names)
+        user = self.v2_accounts.first_user((identity.v2_user,))
+        return user if user is not None and identity.holds_for(user.password) else None
+
+    def _v3_user(self, identity: Identity) -> pb.User | None:
+        user = self.v3_accounts.users.get(identity.v3_name)
+        if user is not None and identity.v3_user and not identity.holds_for(user.password):
+            return None
+        return user

@@ -17,13 +17,14 @@ from vard_http.embed import Cluster, Server
 
 ENDING = (
     "user remove ann",
+    "user passwd ann",
     "role remove ann",
     "user revoke ann --roles ann",
     "role revoke ann --path /app/* --rw",
 )
 HARMLESS = (
-    "user passwd ann",
     "user add bob:pw",
+    "user passwd bob",
     "role add other",
     "user grant ann --roles other",
     "role grant ann --path /more/* --rw",
@@ -136,6 +137,19 @@ def test_enabling_either_api_ends_anonymous_watches(watch, enabled):
 
 @pytest.mark.ci
 @pytest.mark.parametrize("watch", [v2_stream, v3_grpc])
+@pytest.mark.parametrize("enabled", ["v2", "v3"])
+def test_a_new_password_ends_the_watch_of_a_root_in_either_api(watch, enabled):
+    with Server(bcrypt_cost=4) as server:
+        add_accounts(server, enabled)
+        as_root(server, enabled, "auth enable", "user grant ann --roles root")
+        with watch(server, "ann") as has_event:
+            as_root(server, enabled, "user passwd ann")
+            as_root(server, WATCHES[watch], "put /app/k v")
+            assert not has_event()
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("watch", [v2_stream, v3_grpc])
 def test_a_watch_ends_on_another_member(watch):
     api = WATCHES[watch]
     with Cluster(bcrypt_cost=4) as cluster:
@@ -149,15 +163,15 @@ def test_a_watch_ends_on_another_member(watch):
 
 
 @pytest.mark.ci
-@pytest.mark.parametrize("is_removed", [True, False])
-def test_a_v2_watch_on_v3_data_follows_the_v3_user(is_removed):
+@pytest.mark.parametrize("change", ["user remove ann", "user passwd ann", "user add bob:pw"])
+def test_a_v2_watch_on_v3_data_follows_the_v3_user(change):
     with Server(bcrypt_cost=4, v2_data=f"v3:{PREFIX}") as server:
         add_accounts(server, "v3", f"{PREFIX}/app/*")
         as_root(server, "v3", "auth enable")
         with v2_stream(server, "ann") as has_event:
-            as_root(server, "v3", "user remove ann" if is_removed else "user add bob:pw")
+            as_root(server, "v3", change)
             as_root(server, "v2", "put /app/k v")
-            assert has_event() != is_removed
+            assert has_event() == ("bob" in change)
 
 
 @pytest.mark.ci

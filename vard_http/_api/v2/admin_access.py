@@ -14,6 +14,7 @@ from vard_http._api.common.request import Request, Response, message_response
 from vard_http._api.v2.service import V2Service
 from vard_http._replica import await_callback
 from vard_http._statemachine.mvcc.auth.auth_store import ROOT, AuthStore
+from vard_http._statemachine.protection import Identity
 from vard_http._statemachine.v2 import StoreError
 
 TOKEN_HEADER: Final = b"grpc-metadata-token"
@@ -72,5 +73,5 @@ async def v3_caller(
     if token := request.headers.get(TOKEN_HEADER):
         credentials = replace(credentials, authorization=token)
     identify = partial(service.authorizer.identify_v3_user, v3_auth, credentials, for_keys=for_keys)
-    name: str = await await_callback(identify)
-    return name
+    identity: Identity = await await_callback(identify)
+    return identity.v3_user

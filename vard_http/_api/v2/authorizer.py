@@ -10,7 +10,7 @@ from vard_http._api.common.request import Credentials
 from vard_http._replica import await_callback
 from vard_http._statemachine.mvcc.auth.auth_store import AuthStore
 from vard_http._statemachine.mvcc.errors import StatusError
-from vard_http._statemachine.protection import Identity, Protection, V2Rights
+from vard_http._statemachine.protection import Identity, Protection, V2Rights, v3_login
 from vard_http._statemachine.v2.auth_model import GUEST, ROOT, User, allows
 from vard_http._statemachine.v2.auth_store import Accounts
 
@@ -77,7 +77,8 @@ class KeysAuthorizer:
             role_names = user.roles if user is not None else None
             roles = filter(None, map(self.accounts.role, role_names or ()))
             if user and any(allows(role, key, write=write, recursive=recursive) for role in roles):
-                on_decision(Identity(user.name, "", credentials.peer_names))
+                password_hash = user.password if credentials.authorization else b""
+                on_decision(Identity(user.name, "", credentials.peer_names, password_hash))
             else:
                 on_decision(None)
 
@@ -154,8 +155,7 @@ class KeysAuthorizer:
         protection = self._protection
         assert protection is not None
 
-        def identified(name: str) -> None:
-            identity = Identity(v3_user=name)
+        def identified(identity: Identity) -> None:
             callback(identity if protection.is_v3_root(identity) else None)
 
         self.identify_v3_user(protection.v3_accounts, credentials, identified, for_keys=True)
@@ -164,23 +164,23 @@ class KeysAuthorizer:
         self,
         v3_accounts: AuthStore,
         credentials: Credentials,
-        callback: Callable[[str], None],
+        callback: Callable[[Identity], None],
         *,
         for_keys: bool,
     ) -> None:
-        """Calls `callback` with the v3 user of a token, password or client certificate, or with "".
+        """Calls `callback` with the v3 user of a token, password or client certificate, if any.
 
         With `for_keys`, as for a Range, a JWT from before a change of users or roles is invalid.
         """
         if not credentials.authorization:
-            callback(Identity(certificate_names=credentials.peer_names).v3_name)
+            callback(Identity(v3_user=Identity(certificate_names=credentials.peer_names).v3_name))
         elif basic := parse_basic_auth(credentials.authorization):
             name, password = basic
-            user = v3_accounts.users.get(_text(name))
+            claimed = v3_login(v3_accounts, _text(name))
             self.passwords.check(
-                as_v3_user(name, NO_HASH if user is None else user.password),
+                as_v3_user(name, claimed.password_hash or NO_HASH),
                 password,
-                lambda is_valid: callback(_text(name) if is_valid else ""),
+                lambda is_valid: callback(claimed if is_valid else Identity()),
                 credentials.address,
             )
         else:
@@ -189,7 +189,8 @@ class KeysAuthorizer:
                 owner, revision = self._caller_of_token(v3_accounts, token)
             except StatusError:
                 owner, revision = "", 0
-            callback("" if for_keys and revision != v3_accounts.revision else owner)
+            is_outdated = for_keys and revision != v3_accounts.revision
+            callback(Identity() if is_outdated else v3_login(v3_accounts, owner))
 
 
 def _text(raw: bytes) -> str:

@@ -48,6 +48,7 @@ from vard_http._statemachine.protection import (
     NO_V2_KEYS,
     Identity,
     Protection,
+    v3_login,
 )
 from vard_http._statemachine.v2 import (
     Store,
@@ -88,6 +89,8 @@ class UpstreamIdentity(NamedTuple):
     rights: UserPermissions | None
     token: str | None = None
     """A client without a password has no token; the gateway then calls in its own name."""
+    password_hash: bytes = b""
+    """Has the stored hash of the client's password, if the accounts are in this process."""
 
 
 class _UpstreamRights(NamedTuple):
@@ -155,7 +158,9 @@ class UpstreamAuthorizer(KeysAuthorizer):
             user = await self._former.authenticate(credentials)
             if user is None or auth_model.ROOT not in (user.roles or ()):
                 return None
-            return UpstreamIdentity(user.name, _ROOT_ROLES, None)
+            password_hash = user.password if credentials.authorization else b""
+            return UpstreamIdentity(user.name, _ROOT_ROLES, None, None, password_hash)
+        password_hash = self._stored_hash(credentials)
         digest = self._digest_of(credentials)
         now = clocks.monotonic()
         until, lookup = self._cache.get(digest, (0.0, None))
@@ -166,18 +171,20 @@ class UpstreamAuthorizer(KeysAuthorizer):
                 self._cache, digest, (now + IDENTITY_CACHE_SECONDS, lookup), IDENTITY_CACHE_ENTRIES
             )
         try:
-            return await shielded(lookup)
+            identity = await shielded(lookup)
         except ClientError:
             self._cache.pop(digest, None)
             raise
+        return identity and identity._replace(password_hash=password_hash)
 
     def watching_client(self, identity: UpstreamIdentity, credentials: Credentials) -> Hashable:
         """Returns what `watch_rights` or `recheck_watches` needs to know of a watch's client."""
         if self._replica is None:
             return Credentials(credentials.authorization, credentials.peer_names)
         if self._has_only_v2_auth:
-            return Identity(v2_user=identity.name)
-        return Identity(v3_user=identity.name.decode("utf-8", "surrogateescape"))
+            return Identity(v2_user=identity.name, password_hash=identity.password_hash)
+        name = identity.name.decode("utf-8", "surrogateescape")
+        return Identity(v3_user=name, password_hash=identity.password_hash)
 
     def watch_rights(self, client: Hashable) -> WatchRights:
         """Returns a client's rights on a member. A gateway learns them in `recheck_watches`."""
@@ -222,7 +229,17 @@ class UpstreamAuthorizer(KeysAuthorizer):
     def _digest_of(self, credentials: Credentials) -> bytes:
         # The leading NUL keeps certificate names distinct from any Authorization header.
         presented = credentials.authorization or b"\0".join((b"", *credentials.peer_names))
-        return blake2b(presented, key=self._digest_key).digest()
+        # With the hash, a change of the password outdates the cached identity at once.
+        known = b"%b %b" % (self._stored_hash(credentials), presented)
+        return blake2b(known, key=self._digest_key).digest()
+
+    def _stored_hash(self, credentials: Credentials) -> bytes:
+        """Returns the password hash of the user whom the client names. A gateway knows none."""
+        basic = basic_auth.parse_basic_auth(credentials.authorization)
+        if self._replica is None or basic is None:
+            return b""
+        name = basic[0].decode("utf-8", "surrogateescape")
+        return v3_login(self._replica.mvcc.auth, name).password_hash
 
     async def _resolve(
         self, credentials: Credentials, previous: UpstreamIdentity | None

@@ -17,7 +17,7 @@ from vard_http._protobuf.protobuf import Message
 from vard_http._replica import await_callback
 from vard_http._statemachine.mvcc.auth.auth_store import PUBLIC_REQUESTS
 from vard_http._statemachine.mvcc.errors import UNKNOWN, StatusError
-from vard_http._statemachine.protection import Identity
+from vard_http._statemachine.protection import Identity, v3_login
 
 RejectionCallback = Callable[[StatusError | None], None]
 """The callback receives the reason for a rejection, or None if the request is allowed."""
@@ -57,6 +57,9 @@ class Authorizer:
         """Returns the client of a call that has just been allowed."""
         if self.needs_v2_root():
             return self.v2_root.identify(_token_of(call), call.certificate_names)
+        if _token_of(call):
+            accounts = self._backend.protection.v3_accounts
+            return v3_login(accounts, call.trace.user, call.certificate_names)
         return Identity(b"", call.trace.user, call.certificate_names)
 
     def may_read_all_of_v2(self, call: Call) -> bool:

@@ -81,12 +81,14 @@ class V2Root:
 
     def identify(self, token: bytes, certificate_names: tuple[bytes, ...]) -> Identity:
         """Returns the client if it is root. Raises StatusError."""
-        name = b""
+        name = password_hash = b""
         if token:
             name, password = parse_basic_auth(token) or (b"", b"")
-            if not self._passwords.is_verified(self._user(name), password):
+            user = self._user(name)
+            if not self._passwords.is_verified(user, password):
                 raise errors.INVALID_TOKEN.error()
-        identity = Identity(name, "", certificate_names)
+            password_hash = user.password
+        identity = Identity(name, "", certificate_names, password_hash)
         if not self._protection.is_v2_root(identity):
             raise (_NOT_ROOT if name or certificate_names else _ANONYMOUS).error()
         return identity
