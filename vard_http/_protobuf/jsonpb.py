@@ -21,6 +21,8 @@ from typing import Any, Final, NoReturn
 from vard_http._gocompat.encoding import json_string
 from vard_http._gocompat.gojson import GoJsonError, decode_value, to_go_error, type_mismatch
 from vard_http._gocompat.govalues import quote
+from vard_http._protobuf.key_value_json import key_value_to_json
+from vard_http._protobuf.messages import KeyValue
 from vard_http._protobuf.protobuf import (
     MAX_DEPTH,
     UINT32,
@@ -232,6 +234,11 @@ def to_json(message: Message) -> bytes:
     return _encoder(type(message))(message)
 
 
+def encoded_to_json(kind: type[Message], data: bytes) -> bytes:
+    """Converts a message from protobuf to JSON. Raises DecodeError."""
+    return (kind is KeyValue and key_value_to_json(data)) or to_json(decode(kind, data))
+
+
 _Convert = Callable[[Any], bytes] | None
 """This function prepares a value for its template. None means that the value fits as it is."""
 
@@ -270,8 +277,7 @@ def _join_values(template: bytes, convert: _Convert, values: Sequence[Any]) -> b
 def _value_writer(kind: Any) -> tuple[bytes, _Convert]:
     """Returns the template for the % operator and the conversion of one value of this kind."""
     if isinstance(kind, Encoded):
-        inner = kind.kind
-        return b"%b", lambda data: to_json(decode(inner, data))
+        return b"%b", functools.partial(encoded_to_json, kind.kind)
     if is_message(kind):
         return b"%b", to_json
     if kind is bytes:

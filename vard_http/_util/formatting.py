@@ -48,6 +48,8 @@ def format_size(value: float | None) -> str:
 def printable_path(path: bytes) -> str:
     """Formats a path for a message, on one line whatever bytes it contains."""
     text = path.decode(errors="backslashreplace")
+    if text.isprintable():
+        return text
     return "".join(c if c.isprintable() else c.encode("unicode_escape").decode() for c in text)
 
 

@@ -12,7 +12,7 @@ from vard_http._vardctl.apis.dump_format import (
     Document,
     DocumentError,
     FileFormat,
-    write_document,
+    encode_document,
 )
 from vard_http.client._tree import Tree, TreeEntry
 
@@ -30,6 +30,10 @@ _PATHS = st.lists(
 ).map(lambda segments: b"/" + b"/".join(segments))
 _VALUES = st.one_of(st.binary(max_size=20), st.text(max_size=20).map(str.encode))
 _TTLS = st.none() | st.integers(1, 2**63 - 1)
+
+
+def write_document(document, file_format):
+    return b"".join(encode_document(document, file_format))
 
 
 def _without_children_of_files(tree: Tree) -> Tree:

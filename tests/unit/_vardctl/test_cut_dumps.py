@@ -7,17 +7,13 @@ from hypothesis import strategies as st
 from vard_http._vardctl.apis.dump_format import (
     Document,
     DocumentError,
+    encode_document,
     may_be_cut,
     parse_file,
-    write_document,
 )
-from vard_http._vardctl.apis.v3.dump_format import (
-    DumpedKey,
-    DumpedLease,
-    V3Document,
-    write_v3_document,
-)
+from vard_http._vardctl.apis.v3.dump_format import V3Header, encode_v3_file, v3_document_of
 from vard_http.client._tree import TreeEntry
+from vard_http.client.v3 import KeyValue
 
 TAKEN = "2027-01-04T12:00:00Z"
 
@@ -32,13 +28,14 @@ VALUES = st.lists(
 
 def v2_dump(values, file_format):
     tree = {b"/app/%d" % at: TreeEntry(value, 600) for at, value in enumerate(values)}
-    return write_document(Document(b"/app", tree, 17, TAKEN), file_format)
+    return b"".join(encode_document(Document(b"/app", tree, 17, TAKEN), file_format))
 
 
 def v3_dump(values, file_format):
-    lease = DumpedLease(0x1234, 600)
-    keys = {b"app/%d" % at: DumpedKey(value, lease) for at, value in enumerate(values)}
-    return write_v3_document(V3Document(b"app", keys, 17), TAKEN, file_format)
+    pages = [[KeyValue(b"app/%d" % at, value, 0x1234, 1, 1)] for at, value in enumerate(values)]
+    text = b"".join(encode_v3_file(V3Header(b"app", 17, TAKEN), pages, lambda _: 600, file_format))
+    assert [key.value for key in v3_document_of(parse_file(text)).keys.values()] == values
+    return text
 
 
 def accepted_beginnings(text):

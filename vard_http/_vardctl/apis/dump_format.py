@@ -3,24 +3,19 @@
 It has the layout that both APIs share, and v2's documents. v3/dump_format.py has v3's.
 """
 
+from collections.abc import Callable, Iterable, Iterator
 from datetime import UTC, datetime
+from itertools import batched
 from typing import Any, Final, Literal
 
 import msgspec
-import yaml
 
 from vard_http._util.formatting import printable_path
 from vard_http._util.user_text import decode_text
 from vard_http._vardctl.output.formatting import encode_field
 from vard_http.client._tree import Tree, TreeEntry, clean_path, is_within, parents
 
-try:
-    from yaml import CBaseLoader as _BaseLoader
-    from yaml import CSafeDumper as _SafeDumper
-except ImportError:  # without libyaml, PyYAML works the same but is ten times slower
-    from yaml import BaseLoader as _BaseLoader  # type: ignore[assignment]  # same interface
-    from yaml import SafeDumper as _SafeDumper  # type: ignore[assignment]  # same interface
-
+Fields = dict[str, Any]
 FileFormat = Literal["json", "yaml"]
 
 FORMAT: Final = "vardctl-dump"
@@ -31,6 +26,8 @@ V3_API: Final = 3
 """The values of the field `api`."""
 
 _MAX_TTL_SECONDS: Final = (1 << 63) - 1
+
+_NODES_PER_PART: Final = 200
 
 _OR_CUT: Final = "or one that was cut short"
 
@@ -62,60 +59,66 @@ def current_time() -> str:
     return datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
 
 
-def write_document(document: Document, file_format: FileFormat) -> bytes:
-    """Returns the file as UTF-8 text. It lists the nodes in order, parents first."""
+def encode_document(document: Document, file_format: FileFormat) -> Iterator[bytes]:
+    """Yields the file as UTF-8 text. It lists the nodes in order, parents first."""
     header = encode_field("key", document.key)
     header |= {"index": document.index, "taken": document.taken, "exact": document.exact}
-    nodes = [_encode_node(path, document.tree[path]) for path in sorted(document.tree)]
-    return encode_file(header, nodes, file_format)
+    nodes = (_encode_node(path, document.tree[path]) for path in sorted(document.tree))
+    pages = map(list, batched(nodes, _NODES_PER_PART, strict=False))
+    return encode_file(header, pages, file_format)
 
 
 def encode_file(
-    header: dict[str, Any], nodes: list[dict[str, Any]], file_format: FileFormat
-) -> bytes:
-    """Returns a file with the name and version of the format, the header's fields and the nodes.
+    header: Fields,
+    pages: Iterable[list[Fields]],
+    file_format: FileFormat,
+    trailer: Callable[[], Fields] = dict,
+) -> Iterator[bytes]:
+    """Yields a file with the name and version of the format, the header's fields and the nodes.
 
-    The beginning of a YAML document is often a valid document too. So there the required field
-    `format` comes last, and every release rejects a file that was cut short.
+    No page may be empty. `trailer` is called after the last one, and returns further fields.
     """
-    if file_format == "yaml":
-        return yaml.dump(
-            {"version": VERSION, **header, "nodes": nodes, "format": FORMAT},
-            Dumper=_Dumper,
-            sort_keys=False,
-            allow_unicode=True,
-            encoding="utf-8",
-            width=100,
-        )
-    # Each node gets its own line, so that diff and grep work on the file.
-    lines = b",\n".join(map(msgspec.json.encode, nodes))
-    newline = b"\n" if lines else b""
-    header = {"format": FORMAT, "version": VERSION, **header}
-    open_header = msgspec.json.encode(header).removesuffix(b"}")
-    return open_header + b',"nodes":[' + newline + lines + newline + b"]}\n"
+    encode = _encode_yaml if file_format == "yaml" else _encode_json
+    return encode(header, pages, trailer)
 
 
-def _encode_node(path: bytes, entry: TreeEntry) -> dict[str, Any]:
+def _encode_json(
+    header: Fields, pages: Iterable[list[Fields]], trailer: Callable[[], Fields]
+) -> Iterator[bytes]:
+    """Gives each node its own line, so that diff and grep work on the file."""
+    encode = msgspec.json.encode
+    yield encode({"format": FORMAT, "version": VERSION, **header, "nodes": []}).removesuffix(b"]}")
+    has_nodes = False
+    for page in pages:
+        yield (b",\n" if has_nodes else b"\n") + b",\n".join(map(encode, page))
+        has_nodes = True
+    end = encode({"nodes": [], **trailer()}).removeprefix(b'{"nodes":[') + b"\n"
+    yield b"\n" + end if has_nodes else end
+
+
+def _encode_yaml(
+    header: Fields, pages: Iterable[list[Fields]], trailer: Callable[[], Fields]
+) -> Iterator[bytes]:
+    """Writes the required field `format` last, so that every release rejects a file that is cut.
+
+    The beginning of a YAML document is often a valid document too.
+    """
+    from vard_http._vardctl.apis.dump_yaml import encode_fields
+
+    yield encode_fields({"version": VERSION, **header})
+    has_nodes = False
+    for page in pages:
+        text = encode_fields({"nodes": page})
+        yield text.removeprefix(b"nodes:\n") if has_nodes else text
+        has_nodes = True
+    no_nodes: Fields = {} if has_nodes else {"nodes": []}
+    yield encode_fields({**no_nodes, **trailer(), "format": FORMAT})
+
+
+def _encode_node(path: bytes, entry: TreeEntry) -> Fields:
     record = encode_field("key", path)
     record |= {"dir": True} if entry.value is None else encode_field("value", entry.value)
     return record if entry.ttl is None else {**record, "ttl": entry.ttl}
-
-
-class _Dumper(_SafeDumper):
-    """Writes multi-line strings as YAML block scalars."""
-
-
-def _represent_text(dumper: _Dumper, text: str) -> yaml.ScalarNode:
-    lines = text.split("\n")
-    style = None
-    if not all(map(str.isprintable, lines)):
-        style = '"'  # only escapes round-trip such characters through every YAML implementation
-    elif len(lines) > 1:
-        style = "|"
-    return dumper.represent_scalar("tag:yaml.org,2002:str", text, style=style)
-
-
-_Dumper.add_representer(str, _represent_text)
 
 
 class _KeyFields(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
@@ -172,7 +175,7 @@ def parse_file(text: bytes, file_format: FileFormat | None = None) -> DumpFile:
             file = msgspec.json.decode(text, type=DumpFile, strict=False)
         else:
             file = _parse_yaml(text)
-    except (msgspec.MsgspecError, yaml.YAMLError, UnicodeDecodeError, RecursionError) as error:
+    except (msgspec.MsgspecError, ValueError, RecursionError) as error:
         raise DocumentError(f"not a dump in {file_format.upper()}, {_OR_CUT}: {error}") from error
     if file.format != FORMAT:
         raise DocumentError(f"not a dump, {_OR_CUT}: its format is {file.format!r}, not {FORMAT!r}")
@@ -183,23 +186,15 @@ def parse_file(text: bytes, file_format: FileFormat | None = None) -> DumpFile:
     return file
 
 
-class _Loader(_BaseLoader):
-    """Rejects a repeated top-level field, which would silently replace the first one."""
-
-    def construct_document(self, node: yaml.Node) -> Any:
-        fields = super().construct_document(node)
-        if isinstance(fields, dict) and len(fields) < len(node.value):
-            raise DocumentError("a top-level field is repeated: was one dump appended to another?")
-        return fields
-
-
 def _parse_yaml(text: bytes) -> DumpFile:
-    """Parses YAML. Raises the errors of both libraries, and DocumentError.
+    """Parses YAML. Raises ValueError, the errors of msgspec, and DocumentError.
 
     Up to 0.12, `format` came first. That such a dump was cut short shows only if the cut is before
     the nodes or within a line. A file without `taken` was written by hand, and may end anyhow.
     """
-    fields = yaml.load(text, Loader=_Loader)
+    from vard_http._vardctl.apis import dump_yaml
+
+    fields = dump_yaml.decode(text)
     file = msgspec.convert(fields, DumpFile, strict=False)
     if list(fields)[-1] != "format":
         if "nodes" not in fields:

@@ -10,11 +10,12 @@ from vard_http._vardctl.apis.dump_format import DumpFile, FileFormat
 from vard_http._vardctl.apis.subtree import Source
 from vard_http._vardctl.session import Session
 
+type Writer = Callable[[bytes], object]
+
 
 class Dump(NamedTuple):
-    """A Dump has the `content` of a file, a `summary` of that, and `warnings` about omissions."""
+    """A Dump has a `summary` of what was written, and `warnings` about omissions."""
 
-    content: bytes
     summary: str
     warnings: Sequence[str]
 
@@ -38,9 +39,17 @@ class Transfer(ABC):
 
     @abstractmethod
     def dump(
-        self, key: str, file_format: FileFormat, source: Source, hidden: Sequence[str]
+        self,
+        key: str,
+        file_format: FileFormat,
+        source: Source,
+        hidden: Sequence[str],
+        write: Writer,
     ) -> Dump:
-        """Reads `key` and everything below it; an empty key stands for all keys."""
+        """Passes a file with `key` and everything below it to `write`, in parts.
+
+        An empty key stands for all keys. `load` rejects what a failed dump has written.
+        """
 
     @abstractmethod
     def plan_load(self, file: DumpFile, to: str | None, mode: Mode) -> Load:

@@ -118,6 +118,11 @@ class Page(NamedTuple):
     revision: int
     next: bytes | None
 
+    @classmethod
+    def of(cls, kvs: list[KeyValue], revision: int, *, more: bool) -> Page:
+        """Returns the page with the keys of a response. With `more`, the range goes on."""
+        return cls(kvs, revision, kvs[-1].key + _SMALLEST_KEY if more else None)
+
 
 def read_page(
     first: bytes,
@@ -136,8 +141,7 @@ def read_page(
 
     def read(response: Mapping[str, Any]) -> Page:
         kvs = list(read_keys(response.get("kvs", ())))
-        next_key = kvs[-1].key + _SMALLEST_KEY if response.get("more") else None
-        return Page(kvs, int(response["header"]["revision"]), next_key)
+        return Page.of(kvs, int(response["header"]["revision"]), more=bool(response.get("more")))
 
     request = {
         "key": to_base64(first),

@@ -9,8 +9,10 @@ from vard_http._vardctl.apis.dump_format import DocumentError, parse_file
 from vard_http._vardctl.apis.v3.dump_format import DumpedKey, DumpedLease, v3_document_of
 from vard_http._vardctl.apis.v3.leases import LeaseTtls
 from vard_http._vardctl.apis.v3.loader import Loader
+from vard_http._vardctl.apis.v3.ranges import Snapshot
 from vard_http.client._tree import TreeEntry
 from vard_http.client.v3._batches import MAX_BATCH_WRITES
+from vard_http.client.v3.keys import PAGE_KEYS
 
 
 def dump_file(nodes, **header):
@@ -138,3 +140,27 @@ def test_a_concurrent_write_fails_only_its_own_step(client):
 def test_an_invalid_file_is_rejected(file, message):
     with pytest.raises(DocumentError, match=message):
         v3_document_of(parse_file(file))
+
+
+@pytest.mark.parametrize("file_format", ["json", "yaml"])
+def test_a_dump_writes_each_page_at_once_and_a_failed_one_cannot_be_loaded(
+    vardctl, client, monkeypatch, tmp_path, file_format
+):
+    nodes = [{"key": f"/{number:03}", "value": "v"} for number in range(PAGE_KEYS + 1)]
+    assert vardctl("load", stdin=dump_file(nodes, api=3, key="/")).status == 0
+    read_page = Snapshot._next_page
+
+    def compact_before_the_second_page(snapshot, pager, *, is_later):
+        if is_later:
+            client.compact(client.put("other", "v"))
+        return read_page(snapshot, pager, is_later=is_later)
+
+    monkeypatch.setattr(Snapshot, "_next_page", compact_before_the_second_page)
+    result = vardctl(f"dump --v3 / --format {file_format}")
+    assert (result.status, nodes[-2]["key"] in result.out) == (4, True)
+    assert "cut short" in vardctl("load --mode replace", stdin=result.out.encode()).err
+    file = tmp_path / "dumps" / "old"
+    file.parent.mkdir()
+    file.write_text("earlier")
+    assert vardctl(f"dump --v3 / --format {file_format} -o {file}").status == 4
+    assert [each.read_text() for each in file.parent.iterdir()] == ["earlier"]

@@ -10,9 +10,9 @@ from functools import partial
 from itertools import chain
 from typing import Any, Final, NamedTuple
 
-from vard_http._protobuf.jsonpb import to_json
+from vard_http._protobuf.jsonpb import encoded_to_json, to_json
 from vard_http._protobuf.messages import ResponseHeader, ResponseOp
-from vard_http._protobuf.protobuf import Field, Message, decode, encode, fields, is_message, varint
+from vard_http._protobuf.protobuf import Field, Message, encode, fields, is_message, varint
 from vard_http._replica.slices import SliceScheduler
 from vard_http._statemachine.mvcc.errors import RESOURCE_EXHAUSTED, StatusError
 from vard_http._statemachine.mvcc.keys.readers import Fetch, Pause
@@ -261,4 +261,4 @@ def _lay_out_json(message: Message) -> Iterator[bytes | _Gap]:
 
 
 def _render_json(kind: type[Message], values: list[bytes]) -> bytes:
-    return b",".join([to_json(decode(kind, value)) for value in values])
+    return b",".join([encoded_to_json(kind, value) for value in values])

@@ -11,11 +11,11 @@ from vard_http._vardctl.apis.dump_format import (
     FileFormat,
     current_time,
     document_of,
-    write_document,
+    encode_document,
 )
 from vard_http._vardctl.apis.hints import v3_key_hint
 from vard_http._vardctl.apis.subtree import Source, Subtree, read_subtree
-from vard_http._vardctl.apis.transfer import Dump, Load, Transfer
+from vard_http._vardctl.apis.transfer import Dump, Load, Transfer, Writer
 from vard_http._vardctl.apis.v2.keyspace import hinting_at_v3
 from vard_http._vardctl.output.console import ExitCode, command_error, echo_error
 from vard_http.client import KeyNotFound
@@ -34,7 +34,12 @@ class V2Transfer(Transfer):
     """Copies keys and directories with their TTLs."""
 
     def dump(
-        self, key: str, file_format: FileFormat, source: Source, hidden: Sequence[str]
+        self,
+        key: str,
+        file_format: FileFormat,
+        source: Source,
+        hidden: Sequence[str],
+        write: Writer,
     ) -> Dump:
         root = path_of(key)
         hidden_paths = [path_of(name) for name in hidden]
@@ -57,7 +62,9 @@ class V2Transfer(Transfer):
         warnings = [] if exact else list(_describe_omissions(subtree))
         if not subtree.tree and (hint := v3_key_hint(self._session, key)):
             warnings.append(f"The dump is empty, because v2 has no keys{hint}")
-        return Dump(write_document(document, file_format), summary, warnings)
+        for part in encode_document(document, file_format):
+            write(part)
+        return Dump(summary, warnings)
 
     def plan_load(self, file: DumpFile, to: str | None, mode: Mode) -> Load:
         client = self._session.client

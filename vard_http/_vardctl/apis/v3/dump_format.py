@@ -1,13 +1,14 @@
 """Converts between v3 keys with their leases and the files of `dump` and `load`."""
 
-from collections.abc import Iterator, Mapping
-from typing import Any, NamedTuple
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from typing import NamedTuple
 
 from vard_http._util.formatting import printable_path
 from vard_http._vardctl.apis.dump_format import (
     V3_API,
     DocumentError,
     DumpFile,
+    Fields,
     FileFormat,
     check_ttl,
     decode_entry,
@@ -18,6 +19,7 @@ from vard_http._vardctl.apis.v3.leases import format_lease, parse_lease
 from vard_http._vardctl.apis.v3.ranges import is_in_subtree
 from vard_http._vardctl.output.formatting import encode_field
 from vard_http.client._tree import parents
+from vard_http.client.v3 import KeyValue
 
 
 class DumpedLease(NamedTuple):
@@ -42,24 +44,42 @@ class V3Document(NamedTuple):
     revision: int = 0
 
 
-def write_v3_document(document: V3Document, taken: str, file_format: FileFormat) -> bytes:
-    """Returns the file as UTF-8 text. `taken` is the time of the dump (RFC 3339)."""
-    leases = sorted({entry.lease for entry in document.keys.values() if entry.lease})
-    header = {
+class V3Header(NamedTuple):
+    """Describes a dump of the subtree of `root`. `taken` is its time (RFC 3339)."""
+
+    root: bytes
+    revision: int
+    taken: str
+
+
+def encode_v3_file(
+    header: V3Header,
+    pages: Iterable[list[KeyValue]],
+    ttl_of: Callable[[int], int],
+    file_format: FileFormat,
+) -> Iterator[bytes]:
+    """Yields a file as UTF-8 text, one page at a time. The leases follow the keys."""
+    leases: set[int] = set()
+
+    def encode_node(kv: KeyValue) -> Fields:
+        node = encode_field("key", kv.key) | encode_field("value", kv.value)
+        if kv.lease:
+            leases.add(kv.lease)
+            node["lease"] = format_lease(kv.lease)
+        return node
+
+    def last_fields() -> Fields:
+        return {"leases": [{"id": format_lease(id), "ttl": ttl_of(id)} for id in sorted(leases)]}
+
+    first_fields = {
         "api": V3_API,
-        **encode_field("key", document.root),
-        "index": document.revision,
-        "taken": taken,
+        **encode_field("key", header.root),
+        "index": header.revision,
+        "taken": header.taken,
         "exact": True,
-        "leases": [{"id": format_lease(lease.id), "ttl": lease.ttl} for lease in leases],
     }
-    nodes = [_encode_node(key, entry) for key, entry in sorted(document.keys.items())]
-    return encode_file(header, nodes, file_format)
-
-
-def _encode_node(key: bytes, entry: DumpedKey) -> dict[str, Any]:
-    node = {**encode_field("key", key), **encode_field("value", entry.value)}
-    return node if entry.lease is None else {**node, "lease": format_lease(entry.lease.id)}
+    nodes = (list(map(encode_node, page)) for page in pages)
+    return encode_file(first_fields, nodes, file_format, last_fields)
 
 
 def v3_document_of(file: DumpFile) -> V3Document:

@@ -6,6 +6,7 @@ begin with KEY/. If KEY is empty or ends with a slash, it is a plain prefix.
 
 from collections.abc import Iterator
 from dataclasses import replace
+from itertools import chain
 from typing import Final, NamedTuple
 
 from vard_http.client import v3
@@ -82,14 +83,23 @@ class Snapshot:
 
     def subtree(self, root: bytes, *, values: bool = True) -> Iterator[v3.KeyValue]:
         """Yields the key `root` and the keys below it, in order."""
+        return chain.from_iterable(self.subtree_pages(root, values=values))
+
+    def subtree_pages(self, root: bytes, *, values: bool = True) -> Iterator[list[v3.KeyValue]]:
+        """Yields the keys of `subtree` in pages, none of which is empty."""
         for key_range in self.subtree_ranges(root):
-            yield from self.keys(key_range, values=values)
+            yield from self.pages(key_range, values=values)
 
     def keys(self, key_range: KeyRange, *, values: bool = True) -> Iterator[v3.KeyValue]:
         """Yields the keys of a range, in order."""
+        return chain.from_iterable(self.pages(key_range, values=values))
+
+    def pages(self, key_range: KeyRange, *, values: bool = True) -> Iterator[list[v3.KeyValue]]:
+        """Yields the keys of a range in pages, none of which is empty."""
         pager = self._pager(key_range, values=values)
         while pager.start is not None:
-            yield from self._next_page(pager)
+            if page := self._next_page(pager, is_later=pager.start != key_range.first):
+                yield page
 
     def children(
         self, prefix: bytes, *, values: bool = False
@@ -99,10 +109,11 @@ class Snapshot:
         Each name comes with its key, or with None for a directory. At most one page of a directory
         is read, however many keys it has.
         """
-        pager = self._pager(KeyRange.of_prefix(prefix), values=values)
+        key_range = KeyRange.of_prefix(prefix)
+        pager = self._pager(key_range, values=values)
         while pager.start is not None:
             directory = None
-            for kv in self._next_page(pager):
+            for kv in self._next_page(pager, is_later=pager.start != key_range.first):
                 slash = kv.key.find(b"/", len(prefix))
                 if slash < 0:
                     directory = None
@@ -119,10 +130,14 @@ class Snapshot:
             *key_range, self.revision, limit=limit, max_limit=_MAX_PAGE_KEYS, keys_only=not values
         )
 
-    def _next_page(self, pager: Pager) -> list[v3.KeyValue]:
+    def _next_page(self, pager: Pager, *, is_later: bool) -> list[v3.KeyValue]:
         """Returns the keys of the next page, or none if a smaller page has to be tried."""
         kvs = []
         call = pager.next_call(serializable=not self._quorum)
+        if is_later:  # For a single page, the import would take longer than it saves.
+            from vard_http._vardctl.apis.v3.pages import with_fast_decoding
+
+            call = with_fast_decoding(call)
         with pager.shrinking():
             kvs = pager.accept(self._client.call(replace(call, timeout=self._timeout)))
         self.revision = pager.revision

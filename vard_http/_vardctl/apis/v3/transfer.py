@@ -1,6 +1,7 @@
 """`Transfer` with the v3 API: it reads dumps and plans loads."""
 
 from collections.abc import Iterable, Mapping, Sequence
+from itertools import chain, islice
 
 from vard_http._migration.plan import Mode, PathConflict, Plan, Step
 from vard_http._util.formatting import pluralize, printable_path
@@ -8,17 +9,17 @@ from vard_http._vardctl.api import needs_api
 from vard_http._vardctl.apis.dump_format import DumpFile, FileFormat, current_time
 from vard_http._vardctl.apis.hints import v2_key_hint
 from vard_http._vardctl.apis.subtree import Source
-from vard_http._vardctl.apis.transfer import Dump, Load, Transfer
+from vard_http._vardctl.apis.transfer import Dump, Load, Transfer, Writer
 from vard_http._vardctl.apis.v3.dump_format import (
     DumpedKey,
-    DumpedLease,
     V3Document,
+    V3Header,
+    encode_v3_file,
     v3_document_of,
-    write_v3_document,
 )
 from vard_http._vardctl.apis.v3.leases import LeaseTtls
 from vard_http._vardctl.apis.v3.loader import Loader
-from vard_http._vardctl.apis.v3.ranges import Snapshot, directory_of
+from vard_http._vardctl.apis.v3.ranges import KeyRange, Snapshot, directory_of
 from vard_http._vardctl.output.console import ExitCode, command_error
 from vard_http._vardctl.session import V2
 from vard_http.client import KeyNotFound, v3
@@ -30,19 +31,27 @@ class V3Transfer(Transfer):
     """Copies keys byte for byte, with their leases."""
 
     def dump(
-        self, key: str, file_format: FileFormat, source: Source, hidden: Sequence[str]
+        self,
+        key: str,
+        file_format: FileFormat,
+        source: Source,
+        hidden: Sequence[str],
+        write: Writer,
     ) -> Dump:
         if hidden or source != "auto":
             raise needs_api(V2, "--hidden" if hidden else "--source")
         root = raw(key)
         snapshot = Snapshot(self._session.v3)
-        keys, ended_leases = _read_keys(self._session.v3, snapshot, root)
-        if not keys and root not in (b"", b"/"):
+        reader = _DumpReader(self._session.v3)
+        pages = map(reader.with_current_leases, snapshot.subtree_pages(root))
+        first = list(islice(pages, 1))  # This fixes the revision, which the file begins with.
+        if not first and root not in (b"", b"/"):
             error = KeyNotFound(100, "Key not found", printable_path(root), snapshot.revision)
             raise command_error(ExitCode.SERVER_ERROR, f"{error}{v2_key_hint(self._session, key)}")
-        document = V3Document(root, keys, snapshot.revision)
-        content = write_v3_document(document, current_time(), file_format)
-        summary = pluralize(len(keys), "key", "keys")
+        header = V3Header(root, snapshot.revision, current_time())
+        for part in encode_v3_file(header, chain(first, pages), reader.ttl_of, file_format):
+            write(part)
+        summary = pluralize(reader.count, "key", "keys")
         if root:
             summary += f" of {printable_path(root)}"
         warnings = []
@@ -50,12 +59,12 @@ class V3Transfer(Transfer):
             warnings.append(
                 "This dump has only the keys that begin with /; omit KEY to dump all v3 keys"
             )
-        if ended_leases:
+        if ended_leases := len(reader.ended_leases):
             warnings.append(
                 f"{pluralize(ended_leases, 'lease', 'leases')} ended during the dump: keys that"
                 " still exist have their current lease, and the others expire soon after a load"
             )
-        return Dump(content, summary, warnings)
+        return Dump(summary, warnings)
 
     def plan_load(self, file: DumpFile, to: str | None, mode: Mode) -> Load:
         document = v3_document_of(file)
@@ -65,31 +74,36 @@ class V3Transfer(Transfer):
         return Load(plan, [], lambda: Loader(self._session.v3, wanted).execute(list(plan.steps)))
 
 
-def _read_keys(
-    client: v3.Client, snapshot: Snapshot, root: bytes
-) -> tuple[dict[bytes, DumpedKey], int]:
-    """Returns every key of the snapshot's subtree, and how many of their leases have ended since.
+class _DumpReader:
+    """Counts the keys of a dump, and finds out what has become of their leases."""
 
-    Leases have no history, so the time that an ended one had left is unknown. Each of its keys gets
-    the lease that it has now, or none if it has none. A deleted key keeps the old one, with 1 s.
-    """
-    ttls = LeaseTtls(client)
-    found = {}
-    ended = set()
-    for kv in snapshot.subtree(root):
-        found[kv.key] = kv
-        if kv.lease and ttls.of(kv.lease) is None:
-            ended.add(kv.lease)
-    if ended:
-        for current in Snapshot(client).subtree(root, values=False):
-            old = found.get(current.key)
-            if old is not None and old.lease in ended:
-                found[old.key] = old._replace(lease=current.lease)
-    keys = {}
-    for key, kv in found.items():
-        lease = DumpedLease(kv.lease, ttls.of(kv.lease) or 1) if kv.lease else None
-        keys[key] = DumpedKey(kv.value, lease)
-    return keys, len(ended)
+    def __init__(self, client: v3.Client) -> None:
+        self._client = client
+        self._ttls = LeaseTtls(client)
+        self.count = 0
+        self.ended_leases: set[int] = set()
+
+    def with_current_leases(self, page: list[v3.KeyValue]) -> list[v3.KeyValue]:
+        """Returns the page, in which a key whose lease has ended has the one that it has now.
+
+        Leases have no history, so the time that an ended one had left is unknown. A deleted key
+        keeps the old lease.
+        """
+        self.count += len(page)
+        ended = {kv.lease for kv in page if kv.lease and self._ttls.of(kv.lease) is None}
+        if not ended:
+            return page
+        self.ended_leases |= ended
+        # Appending a zero byte gives the next key in byte order.
+        key_range = KeyRange(page[0].key, page[-1].key + b"\0")
+        now = {kv.key: kv.lease for kv in Snapshot(self._client).keys(key_range, values=False)}
+        return [
+            kv._replace(lease=now.get(kv.key, kv.lease)) if kv.lease in ended else kv for kv in page
+        ]
+
+    def ttl_of(self, lease: int) -> int:
+        """Returns the seconds that a lease has left, or 1 if it has ended."""
+        return self._ttls.of(lease) or 1
 
 
 def _relocate(document: V3Document, root: bytes) -> dict[bytes, DumpedKey]:

@@ -1,9 +1,10 @@
 """`vardctl dump`, which writes a subtree to a JSON or YAML file."""
 
 import sys
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 from pathlib import Path
-from typing import Final
+from typing import IO, Final
 
 import click
 
@@ -14,7 +15,7 @@ from vard_http._vardctl.api import pass_backend
 from vard_http._vardctl.apis.dump_format import FileFormat
 from vard_http._vardctl.apis.hints import v3_has_keys
 from vard_http._vardctl.apis.subtree import Source
-from vard_http._vardctl.apis.transfer import Transfer
+from vard_http._vardctl.apis.transfer import Transfer, Writer
 from vard_http._vardctl.apis.v2.transfer import V2Transfer
 from vard_http._vardctl.apis.v3.transfer import V3Transfer
 from vard_http._vardctl.completion import complete_key
@@ -96,16 +97,11 @@ def dump(
     if not session.options.api and path_of(key) == b"/" and v3_has_keys(session):
         reason = "v3 has keys, or refuses to list them, and a dump is of one API: give --v2 or --v3"
         raise command_error(ExitCode.BAD_ARGUMENTS, reason)
-    with spinner(f"reading {printable_path(raw(key)) or 'all keys'}"):
-        result = transfer.dump(key, file_format, source, hidden)
-    if output is None:
-        with real_stdout():
-            echo(text_of(result.content), end="")
-    else:
-        try:
-            _write_file(output, result.content)
-        except OSError as error:
-            raise command_error(ExitCode.BAD_ARGUMENTS, f"{output}: {error.strerror}") from error
+    # The spinner would also overwrite a dump that goes to the terminal.
+    waiting = spinner(f"reading {printable_path(raw(key)) or 'all keys'}")
+    with _open_output(output) as write, nullcontext() if is_to_stdout else waiting:
+        result = transfer.dump(key, file_format, source, hidden, write)
+    if output is not None:
         echo_error(f"{output}: {result.summary}")
         if str(output) in ("json", "yaml"):
             echo_error(f"That is a file. For standard output, give --format {output} instead of -o")
@@ -115,17 +111,32 @@ def dump(
         echo_error(warning)
 
 
-def _write_file(path: Path, content: bytes) -> None:
-    """Replaces a file at once, or writes to a descriptor, a pipe or a device. Raises OSError."""
+@contextmanager
+def _open_output(path: Path | None) -> Iterator[Writer]:
+    """Yields the function that writes to `path`, or to standard output. Raises CommandError."""
+    if path is None:
+        yield _print_part
+        return
+    try:
+        with _open_file(path) as file:
+            yield file.write
+    except OSError as error:
+        raise command_error(ExitCode.BAD_ARGUMENTS, f"{path}: {error.strerror}") from error
+
+
+def _print_part(part: bytes) -> None:
+    with real_stdout():
+        echo(text_of(part), end="")
+
+
+def _open_file(path: Path) -> AbstractContextManager[IO[bytes]]:
+    """Opens a descriptor, a pipe or a device. A file is replaced only if the block succeeds."""
     if (descriptor := _descriptor_of(path)) is not None:
         # On Linux, opening the path would lose the descriptor's offset and its append mode.
-        with open(descriptor, "wb", closefd=False) as stream:
-            stream.write(content)
-    elif path.exists() and not path.is_file():
-        path.write_bytes(content)
-    else:
-        with atomic_write(path) as file:
-            file.write(content)
+        return open(descriptor, "wb", closefd=False)
+    if path.exists() and not path.is_file():
+        return path.open("wb")
+    return atomic_write(path)
 
 
 def _descriptor_of(path: Path) -> int | None:
