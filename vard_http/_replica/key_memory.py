@@ -76,7 +76,9 @@ class KeyMemory:
     """Decides whether new keys fit. Writes in flight count only once they are applied."""
 
     def __init__(self, machine: Machine, settings: ReplicaSettings) -> None:
-        self.limit = MemoryLimit(settings.memory_limit_bytes, settings.follows_cgroup)
+        self.limit = MemoryLimit(
+            settings.memory_limit_bytes, settings.follows_cgroup, settings.idle_bytes
+        )
         self.is_enforced = bool(settings.memory_limit_bytes) or settings.follows_cgroup
         """It is false only if the operator has switched the limit off."""
         self.may_be_short = self.is_enforced

@@ -6,6 +6,7 @@ import msgspec
 
 from vard_http import ETCD_VERSION
 from vard_http._config.claim import Claim, claim_of
+from vard_http._util.memory_limit import USUAL_IDLE_BYTES
 
 CATCH_UP_ENTRIES: Final = 5000
 """As in etcd, this many entries before a snapshot stay in the log for followers that lag."""
@@ -40,6 +41,8 @@ class ReplicaSettings(msgspec.Struct, frozen=True):
     recovers_from_quota: bool = False
     memory_limit_bytes: int = 0
     """The limit at the start, or 0 if the process has none."""
+    idle_bytes: int = USUAL_IDLE_BYTES
+    """The size of the process before it loaded the data."""
     leader_priority: int = DEFAULT_LEADER_PRIORITY
     replaces_slow_leader: bool = True
     follows_cgroup: bool = False

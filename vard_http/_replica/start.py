@@ -47,6 +47,7 @@ from vard_http._util import clocks
 from vard_http._util.logger import Logger
 from vard_http._util.memory_limit import (
     CACHE_DIVISOR,
+    USUAL_IDLE_BYTES,
     catch_up_factor,
     log_buffer_divisor,
     memory_limit_bytes,
@@ -86,6 +87,7 @@ def load_replica(
     make_context: SslContextFactory,
     new_identity: Identity | None,
     may_force: MayForce = lambda me, logged: True,
+    idle_bytes: int = USUAL_IDLE_BYTES,
 ) -> Callable[[], ServerReplica]:
     """Does the slow part of `start_replica`, in any thread. Call the result in the event loop."""
     data_dir = Path(config.data_dir)
@@ -94,7 +96,7 @@ def load_replica(
         data_dir, None if existed else new_identity or _identity(config, make_context), quick=True
     )
     try:
-        return _load_opened(config, storage, make_context, may_force, existed=existed)
+        return _load_opened(config, storage, make_context, may_force, idle_bytes, existed=existed)
     except BaseException:
         # This process may go on to repair the directory, for which it needs the lock.
         with suppress(StorageError):
@@ -107,6 +109,7 @@ def _load_opened(
     storage: Storage,
     make_context: SslContextFactory,
     may_force: MayForce,
+    idle_bytes: int,
     *,
     existed: bool,
 ) -> Callable[[], ServerReplica]:
@@ -125,7 +128,7 @@ def _load_opened(
     )
     storage.history.deletion_limits = deletion_limits(config)
     limit = memory_limit_bytes(config.memory_limit_bytes)
-    storage.history.max_rows = max_history_rows(config, limit)
+    storage.history.max_rows = max_history_rows(limit)
     excluded = [os.fsencode(prefix) for prefix in config.history_exclude]
     storage.history.set_excluded(with_default_exclusions(excluded))
     if limit:
@@ -152,6 +155,7 @@ def _load_opened(
             starts_as_standby=bool(config.standby_of),
             recovers_from_quota=config.quota_mode == "recover",
             memory_limit_bytes=limit,
+            idle_bytes=idle_bytes,
             leader_priority=config.leader_priority,
             replaces_slow_leader=config.slow_leader_transfer,
             follows_cgroup=not config.memory_limit_bytes,

@@ -75,6 +75,7 @@ from vard_http._storage.sql import require_sqlite
 from vard_http._util import threads
 from vard_http._util.futures import shielded
 from vard_http._util.logger import Logger
+from vard_http._util.memory_limit import USUAL_IDLE_BYTES
 
 if TYPE_CHECKING:
     from vard_http._server.etcd_start import EtcdStart
@@ -110,8 +111,9 @@ class Member:
     peers: PeerHandler
     """Serves the HTTP endpoints of the peer ports."""
 
-    def __init__(self, config: Config) -> None:
+    def __init__(self, config: Config, idle_bytes: int = USUAL_IDLE_BYTES) -> None:
         self.config = config
+        self._idle_bytes = idle_bytes
         self.memory = memory_budget(config)
         self.sockets: dict[str, list[BoundSocket]] = {}
         """Maps the kinds of listeners, such as "client" and "peer", to their sockets."""
@@ -270,7 +272,7 @@ class Member:
         self._connections, self._vard_connections = divide_connections(max_connections(), config)
         make_context = self.peer_tls.client_context
         decide_force = partial(may_force, make_context, flags=read_flags(config))
-        return load_replica(config, make_context, self._identity, decide_force)
+        return load_replica(config, make_context, self._identity, decide_force, self._idle_bytes)
 
     def _assemble(self, make_replica: Callable[[], ServerReplica]) -> None:
         self.replica = make_replica()
@@ -329,7 +331,7 @@ class Member:
             return None
         cause = error.cause if isinstance(error, DataLost) else str(error)
         log.error("this member's data cannot be used; it will rejoin the cluster", cause=cause)
-        successor = Member(config)
+        successor = Member(config, self._idle_bytes)
         successor._former_peers = peers
         successor._doubt = str(error) if isinstance(error, StorageInDoubt) else ""
         if self._is_loaded:

@@ -6,6 +6,7 @@ garbage collector, and notifications to systemd.
 
 import asyncio
 import gc
+import importlib
 import signal
 
 from vard_http._config import Config
@@ -21,6 +22,7 @@ from vard_http._server.process import (
     unless_stopped,
 )
 from vard_http._util.logger import Logger
+from vard_http._util.memory_limit import measure_idle_bytes
 
 log = Logger("server")
 
@@ -35,7 +37,9 @@ async def run_member(config: Config) -> signal.Signals | None:
     config = choose_data_dir(config)
     log_start(config)
     prepare_process(config)
-    member = Member(config)
+    # The application belongs to the idle size, although the member needs it only later.
+    importlib.import_module("vard_http._api.aiohttp_app.app")
+    member = Member(config, measure_idle_bytes())
     while True:
         try:
             return await _run_once(member)

@@ -1,11 +1,14 @@
 """Finds the memory limit that a container or systemd has set for this process, and divides it."""
 
 import contextlib
+import math
 import os
 import re
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
+
+from vard_http._util.system import resident_bytes
 
 _NO_LIMIT_BYTES: Final = 1 << 60
 """cgroup v1 reports a number above this if there is no limit, and v2 the word `max`."""
@@ -34,8 +37,14 @@ _MIN_LOG_BYTES: Final = 2 << 20
 # docs/internals/quota.md has the measurements behind these.
 _MIN_INDEX_DIVISOR: Final = 3
 
-_RESERVED_BYTES: Final = 100 << 20
-"""An idle member takes 40 MiB. The rest is for its log and caches while it catches up."""
+USUAL_IDLE_BYTES: Final = 76 << 20
+"""A member without data takes about this much. It stands in where the process is another's."""
+
+_IDLE_STEP_BYTES: Final = 4 << 20
+"""The measured size is rounded up to this, so that equal members arrive at equal shares."""
+
+_WORKING_BYTES: Final = 60 << 20
+"""The *reserve* is the idle size plus this, for clients' buffers, and the log during a catch-up."""
 
 _KEYS_SHARE: Final = 0.75
 """Keys get this share of what the reserve leaves.
@@ -101,8 +110,11 @@ class MemoryLimit:
     Container runtimes change a cgroup's limit without a restart.
     """
 
-    def __init__(self, limit_bytes: int, follows_cgroup: bool = False) -> None:
+    def __init__(
+        self, limit_bytes: int, follows_cgroup: bool = False, idle_bytes: int = USUAL_IDLE_BYTES
+    ) -> None:
         self.limit_bytes = limit_bytes
+        self._reserved_bytes = idle_bytes + _WORKING_BYTES
         self._follows_cgroup = follows_cgroup
         self._next_refresh = 0.0
 
@@ -115,12 +127,13 @@ class MemoryLimit:
     def for_keys(self) -> int:
         """Returns how much the keys of both APIs, and v3's readable revisions, may take."""
         limit = self._available_bytes
-        return max(1, int((limit - _RESERVED_BYTES) * _KEYS_SHARE), limit // _MIN_INDEX_DIVISOR)
+        share = int((limit - self._reserved_bytes) * _KEYS_SHARE)
+        return max(1, share, limit // _MIN_INDEX_DIVISOR)
 
     def for_log(self, state_bytes: int) -> int:
         """Returns how much the log may take beside a state of this size."""
         limit = self._available_bytes
-        spare = limit - _RESERVED_BYTES - state_bytes
+        spare = limit - self._reserved_bytes - state_bytes
         return max(spare // _LOG_DIVISOR, limit // _MIN_LOG_DIVISOR, _MIN_LOG_BYTES)
 
     def for_deleted_keys(self, live_bytes: int, waiting_bytes: int = 0) -> int:
@@ -136,18 +149,31 @@ class MemoryLimit:
 
     @property
     def _available_bytes(self) -> int:
-        return self.limit_bytes or os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
+        return self.limit_bytes or _machine_bytes()
+
+
+def measure_idle_bytes() -> int:
+    """Returns the size of this process. Call it before the member loads its data."""
+    return math.ceil(resident_bytes() / _IDLE_STEP_BYTES) * _IDLE_STEP_BYTES
 
 
 def memory_limit_bytes(setting: int, root: Path = Path("/")) -> int:
-    """Interprets --memory-limit-bytes. Returns 0 if there is no limit."""
-    if setting:
-        return max(0, setting)
-    limits: list[int] = []
+    """Returns the lowest of --memory-limit-bytes, the cgroups' limits and the machine's memory.
+
+    Returns 0 if the setting is negative, or if neither it nor a cgroup sets a limit.
+    """
+    if setting < 0:
+        return 0
+    limits = [setting] if setting else []
     for file in _limit_files(root):
         with contextlib.suppress(OSError, ValueError):
-            limits += map(int, _LIMIT.findall(file.read_text()))
-    return min((limit for limit in limits if limit < _NO_LIMIT_BYTES), default=0)
+            found = map(int, _LIMIT.findall(file.read_text()))
+            limits += [limit for limit in found if limit < _NO_LIMIT_BYTES]
+    return min(*limits, _machine_bytes()) if limits else 0
+
+
+def _machine_bytes() -> int:
+    return os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
 
 
 def _limit_files(root: Path) -> Iterator[Path]:

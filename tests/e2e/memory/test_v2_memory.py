@@ -67,7 +67,7 @@ def test_a_runaway_writer_is_stopped_before_a_member_is_killed(flags):
             assert json.loads(response.body)["errorCode"] == 300
             assert "memory for keys is full" in json.loads(response.body)["cause"]
         stored = len(json.loads(read_listing(first))["node"]["nodes"])
-        assert stored > 13_500
+        assert stored > 10_000
 
         # Updates go on, and a member that has missed them loads a snapshot beside its keys.
         second.kill()
@@ -75,7 +75,7 @@ def test_a_runaway_writer_is_stopped_before_a_member_is_killed(flags):
         failures = write_until_failure([first], "w" * len(VALUE), iter(range(stored - 100)))
         assert not any(failures)
         second.start()
-        wait_until(lambda: (value_of(second, "big/13000") or "")[:1] == "w", "catching up")
+        wait_until(lambda: (value_of(second, "big/9800") or "")[:1] == "w", "catching up")
         with ThreadPoolExecutor(WRITERS) as pool:
             assert len(set(pool.map(lambda _: len(read_listing(first)), range(WRITERS)))) == 1
         assert len(cluster.alive()) == 3

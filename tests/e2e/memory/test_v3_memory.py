@@ -119,7 +119,7 @@ def runaway_at_the_limit(size, mode):
     flags = [f"--quota-mode={mode}"]
     with cluster_in_cgroups(size, flags) as cluster, Runaway(cluster).running() as runaway:
         runaway.fill()
-        assert runaway.created > 400_000
+        assert runaway.created > 300_000
         yield runaway
 
 

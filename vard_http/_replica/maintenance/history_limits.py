@@ -1,5 +1,6 @@
 """Limits what the key history keeps of deleted v3 keys, by the quota, the memory and the disk."""
 
+import math
 from typing import Final
 
 from msgspec.structs import replace
@@ -10,7 +11,6 @@ from vard_http._replica.replica import Replica
 from vard_http._statemachine.key_history import DeletionLimits
 from vard_http._statemachine.machine import ServerMachine
 from vard_http._statemachine.mvcc.store import MvccStore
-from vard_http._storage.history.store import HISTORY_BYTES
 from vard_http._util.memory_limit import MemoryLimit, index_bytes
 from vard_http.raft import NOBODY
 
@@ -41,14 +41,9 @@ def deletion_limits(config: Config) -> DeletionLimits:
     return DeletionLimits(quota, _MAX_MEMORY_BYTES, quota // _MARGIN_DIVISOR)
 
 
-def max_history_rows(config: Config, memory_limit_bytes: int) -> int:
-    """Returns how many rows the key history may keep, or 0 for no limit.
-
-    An operator who has chosen the history's size gets all of it.
-    """
-    if config.history_bytes != HISTORY_BYTES:
-        return 0
-    return memory_limit_bytes // _LIMIT_BYTES_PER_ROW
+def max_history_rows(memory_limit_bytes: int) -> int:
+    """Returns how many rows the key history may keep, or 0 for no limit."""
+    return math.ceil(memory_limit_bytes / _LIMIT_BYTES_PER_ROW)
 
 
 def fit_deleted_keys_to_memory(

@@ -576,8 +576,7 @@ def test_the_index_never_holds_more_keys_than_fit_and_writes_resume(seed, mode):
             await asyncio.sleep(1)
         assert await create(world, max_keys // 2) >= max_keys // 2 - 1
 
-    # An explicit size of the history keeps old values, and their keys, whatever the limit is.
-    simulate(scenario, "size=1,history_bytes=0", memory_limit_bytes=limit_bytes, quota_mode=mode)
+    simulate(scenario, "size=1", memory_limit_bytes=limit_bytes, quota_mode=mode)
 
 
 def test_a_follower_applies_no_new_keys_while_its_sweep_is_behind():

@@ -1,5 +1,7 @@
 """Checks the pure parts of --quota-mode=recover. The member simulation checks the rest."""
 
+import os
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -8,6 +10,7 @@ from vard_http._api.v3.backend.quota_recovery.attribution import SampledKey, fin
 from vard_http._api.v3.backend.quota_recovery.policy import Put, Usage, bytes_to_compact
 from vard_http._util.memory_limit import MemoryLimit, memory_limit_bytes
 
+MACHINE_BYTES = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
 CAPACITY = 1_000_000
 sizes = st.integers(0, 3 * CAPACITY)
 
@@ -96,13 +99,15 @@ def test_the_levels_are_those_of_the_manual(sizes, lease, levels):
         ("0::/a/b", {"a/b/memory.max": "500\n", "a/memory.high": "400\n"}, 400),
         ("3:cpu:/\n2:memory:/docker/1", {"memory/memory.limit_in_bytes": "900\n"}, 900),
         ("2:memory:/", {"memory/memory.stat": "rss 5\nhierarchical_memory_limit 800\n"}, 800),
+        ("0::/", {"memory.max": f"{10 * MACHINE_BYTES}\n"}, MACHINE_BYTES),
         ("2:memory:/", {"memory/memory.limit_in_bytes": "9223372036854771712\n"}, 0),
     ],
 )
-def test_the_memory_limit_is_that_of_the_cgroup_unless_it_is_set(groups, files, limit, tmp_path):
+def test_the_memory_limit_is_the_lowest_that_the_process_sees(groups, files, limit, tmp_path):
     assert memory_limit_bytes(0, tmp_path) == 0
     paths = {f"sys/fs/cgroup/{name}": text for name, text in files.items()}
     for name, text in {"proc/self/cgroup": groups, **paths}.items():
         (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
         (tmp_path / name).write_text(text)
     assert [memory_limit_bytes(each, tmp_path) for each in (0, -1, 42)] == [limit, 0, 42]
+    assert memory_limit_bytes(2 * MACHINE_BYTES, tmp_path) == (limit or MACHINE_BYTES)
