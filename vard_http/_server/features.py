@@ -140,8 +140,8 @@ def peer_certificate_test(replica: ServerReplica, peer_tls: TlsContexts) -> Feat
 
 
 def membership_report(replica: ServerReplica, config: Config) -> Feature:
-    report = MembershipReport(replica, config.initial_advertise_peer_urls)
-    return Feature(metrics=[report.metrics], jobs=[report.watch_urls])
+    report = MembershipReport(replica, config)
+    return Feature(metrics=[report.metrics], jobs=report.jobs)
 
 
 def settings_report(config: Config) -> Feature:

@@ -869,6 +869,16 @@ def test_a_member_is_listed_with_a_mistyped_peer_url(cluster, tmp_path):
     drill.finds("urls.ok")
 
 
+def test_a_configuration_lists_a_member_that_is_gone(cluster, tmp_path):
+    """tests/e2e/site/ follows the advice."""
+    gone = next(member for member in cluster if member is not cluster.leader)
+    id = json.loads(send(gone, "GET", "/ui/status")[1])["id"]
+    drill = Drill([member for member in cluster if member is not gone], tmp_path)
+    drill.finds("members.ok")
+    drill.vardctl("member", "remove", id)
+    drill.finds("members.stale-configuration")
+
+
 def test_a_handshake_fails(tmp_path):
     with Server(auto_tls=True, listen_client_urls="https://127.0.0.1:0") as server:
         assert Drill([server], tmp_path).findings() == {"health.tls"}

@@ -251,6 +251,7 @@ class MemberMetrics(RaftStatus):
     """Has the IDs of all voters. It is empty for etcd."""
     unlisted_peer_urls: str = ""
     """The peer URLs that the member advertises, if the member list has others."""
+    has_stale_initial_cluster: bool = False
     server_certificate_problem: str = ""
     settings: Mapping[str, str] = field(default_factory=dict)
     """The flags that must agree between members. etcd reports none."""
@@ -306,6 +307,7 @@ def build_member_metrics(metrics: Exposition, raft: RaftStatus) -> MemberMetrics
         server_certificate_problem=metrics.label("vard_server_certificate_unusable", "reason"),
         responding_voters={id: bool(responds) for id, responds in voters.items()},
         unlisted_peer_urls=_unlisted_peer_urls(metrics),
+        has_stale_initial_cluster=bool(metrics.value("vard_initial_cluster_differs")),
         settings={
             labels.get("flag", ""): labels.get("value", "")
             for labels, _ in metrics.samples("vard_cluster_setting")

@@ -343,8 +343,24 @@ def check_member_lists(observation: Observation) -> Iterator[Finding]:
     for name, count in Counter(member.name for member in majority_members if member.name).items():
         if count > 1:
             problems.append(make_finding("members", "duplicate-name", count=count, name=name))
+    problems = problems or list(_check_initial_clusters(observation.after))
     outcome = "single" if len(majority_members) == 1 else "ok"
     yield from problems or [make_finding("members", outcome, count=len(majority_members))]
+
+
+def _check_initial_clusters(snapshot: ClusterSnapshot) -> Iterator[Finding]:
+    """Yields the members whose configuration lists other members than the cluster has.
+
+    While an entry of the member list is incomplete or in doubt, the list is no model to copy.
+    """
+    reports = snapshot.named_metrics()
+    has_unstarted = not all(member.name for member in snapshot.members)
+    if has_unstarted or any(metrics.unlisted_peer_urls for _, metrics in reports):
+        return
+    listed = ",".join(f"{each.name}={url}" for each in snapshot.members for url in each.peer_urls)
+    for name, metrics in reports:
+        if metrics.has_stale_initial_cluster:
+            yield make_finding("members", "stale-configuration", name, listed=listed)
 
 
 def check_urls(observation: Observation) -> Iterator[Finding]:
