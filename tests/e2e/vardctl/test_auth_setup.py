@@ -2,6 +2,7 @@
 
 import json
 from contextlib import ExitStack
+from unittest import mock
 
 import pytest
 
@@ -11,6 +12,7 @@ from tests.harness.servers.processes import Endpoint
 from tests.harness.servers.processes import Server as Process
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.waiting import wait_until
+from vard_http._vardctl.commands.cluster import auth_passwd
 from vard_http._vardctl.session import locate
 from vard_http.client import v3
 from vard_http.client.v3 import maintenance
@@ -248,3 +250,35 @@ def test_a_user_without_a_password_is_added_only_on_request():
         assert run(server, "--v3 user add robot --no-password").out == "User robot created\n"
         assert run(server, "-u root:pw auth setup --grant robot=/r/*").status == 0
         assert "no password user" in run(server, "--v3 -u robot: get /r/k").err
+
+
+ROOT_IN_BOTH = ["user add root:old", "user add --v3 root:old"]
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize(
+    ("settings", "earlier"),
+    [
+        ({}, ["auth setup"]),
+        ({}, [*ROOT_IN_BOTH, "auth enable"]),
+        ({}, [*ROOT_IN_BOTH, "auth enable --v3"]),
+        ({}, ["user add root:old", "auth enable"]),
+        ({"enable_v2": False}, ["auth setup"]),
+        ({"v2_data": "v3:/v2"}, ["auth setup"]),
+    ],
+)
+def test_roots_password_changes_in_both_apis_also_after_an_interruption(settings, earlier):
+    with Server(bcrypt_cost=4, **settings) as server:
+        for command in earlier:
+            assert run(server, f"-u root:old {command}").status == 0
+        assert run(server, "-u root:wrong auth passwd", b"other\n").status
+        # This ends the command after its first change, when it reports that.
+        with mock.patch.object(auth_passwd, "echo", side_effect=KeyboardInterrupt):
+            assert run(server, "-u root:old auth passwd", b"new\n").status
+        for login, password in (("old", b"new\n"), ("new", b"last\n")):
+            result = run(server, f"-u root:{login} auth passwd", password)
+            assert result.status == 0, result
+        for api in ("--v3", "--v2") if settings.get("enable_v2", True) else ("--v3",):
+            run(server, f"-u root:last auth enable {api}")
+            assert run(server, f"-u root:last user list {api}").status == 0
+            assert run(server, f"-u root:new user list {api}").status

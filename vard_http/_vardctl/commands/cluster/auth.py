@@ -18,6 +18,7 @@ from vard_http._vardctl.apis.remaining_access import (
 )
 from vard_http._vardctl.apis.v2.accounts import V2Accounts
 from vard_http._vardctl.apis.v3.accounts import V3Accounts
+from vard_http._vardctl.commands.cluster.auth_passwd import passwd
 from vard_http._vardctl.commands.cluster.auth_setup import setup
 from vard_http._vardctl.goflags import GoGroup
 from vard_http._vardctl.options import exact_arguments, no_arguments, positional
@@ -52,6 +53,7 @@ auth = api_flags(GoGroup("auth", help="Enable or disable authentication."))
 user = api_flags(GoGroup("user", help="Add, show, change and remove users."))
 role = api_flags(GoGroup("role", help="Add, show, change and remove roles."))
 auth.add_command(setup)
+auth.add_command(passwd)
 
 
 @auth.command("enable")

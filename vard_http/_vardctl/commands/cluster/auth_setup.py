@@ -62,9 +62,7 @@ def setup(session: Session, texts: Sequence[str]) -> None:
     """
     reject_api_flag("this command sets up both APIs", V2, V3)
     grants = [_parse_grant(text) for text in texts]
-    timeout = max(session.options.timeout, _MIN_TIMEOUT_SECONDS)
-    total = max(session.options.total_timeout, timeout * len(session.endpoints))
-    session.options = replace(session.options, timeout=timeout, total_timeout=total)
+    allow_time_for_hashing(session)
     # Each member has its own flag for v2. If none is found, v3's authentication protects it.
     v2_session = session.at(_url_for_v2(session))
     click.get_current_context().call_on_close(v2_session.close)
@@ -102,6 +100,13 @@ def setup(session: Session, texts: Sequence[str]) -> None:
             " see `vardctl role remove --v3 guest`"
         )
     _protect(v3, grants, password)
+
+
+def allow_time_for_hashing(session: Session) -> None:
+    """Raises the session's timeouts. It must precede the first request."""
+    timeout = max(session.options.timeout, _MIN_TIMEOUT_SECONDS)
+    total = max(session.options.total_timeout, timeout * len(session.endpoints))
+    session.options = replace(session.options, timeout=timeout, total_timeout=total)
 
 
 def _url_for_v2(session: Session) -> str:
