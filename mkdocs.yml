@@ -56,6 +56,7 @@ nav:
       - The web UI: guides/ui.md
       - A full store: guides/quota.md
       - History and undo: guides/history.md
+      - The log and the keys as tables: guides/inspect.md
       - Backup and restore: guides/backups.md
       - Upgrade and rollback: guides/upgrade.md
       - Networking: guides/networking.md

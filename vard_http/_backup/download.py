@@ -2,10 +2,14 @@
 
 from collections.abc import Callable, Iterable
 from http import HTTPStatus
+from typing import Final
 
 from vard_http._backup.errors import TransferError
 from vard_http.client import ApiError, Client, ClientError
-from vard_http.client.requests import get_request
+from vard_http.client.requests import Parameters, get_request
+
+LOG_QUERY: Final = {"log": "true"}
+"""With this, a member sends its log instead, as contents/log.py defines it."""
 
 
 class NoBackupEndpoint(TransferError):
@@ -16,13 +20,15 @@ class NoBackupEndpoint(TransferError):
         self.endpoint = endpoint
 
 
-def download_backup[T](client: Client, save: Callable[[Iterable[bytes]], T]) -> T:
+def download_backup[T](
+    client: Client, save: Callable[[Iterable[bytes]], T], query: Parameters | None = None
+) -> T:
     """Downloads a backup from the first working endpoint. Raises TransferError, OSError."""
     reasons = []
     statuses = {}
     for endpoint in client.endpoints:
         try:
-            parts = client.stream(get_request("/vard/backup"), endpoint)
+            parts = client.stream(get_request("/vard/backup", query), endpoint)
             return save(parts)
         except ApiError as error:
             statuses[endpoint] = error.status

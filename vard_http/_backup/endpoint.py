@@ -9,13 +9,15 @@ from vard_http._api.http.service import Service
 from vard_http._api.v2.admin_access import require_administrator
 from vard_http._api.v2.form import Form
 from vard_http._backup import subtree
-from vard_http._backup.archive import VERSIONS, Header, write_archive
+from vard_http._backup.archive import VERSIONS, Header, write_archive, write_frames
+from vard_http._backup.contents import log
 from vard_http._backup.locations.times import truncate_time
 from vard_http._backup.scheduled.preconditions import incarnation_tag
 from vard_http._gocompat.encoding import KEYS_PREFIX
 from vard_http._replica import ReplicaError, ServerReplica
 from vard_http._statemachine.members import V2_DATA_SETTING_PATH
 from vard_http._statemachine.v2.tree import find, walk
+from vard_http.raft.log import data_bytes
 
 
 async def authorize(service: Service, request: Request) -> Response | None:
@@ -38,15 +40,32 @@ async def authorize(service: Service, request: Request) -> Response | None:
 async def backup(service: Service, request: Request) -> Response:
     """Streams a consistent backup, or with `v2-subtree=KEY` only those v2 nodes.
 
-    It has no CORS headers, so that no web page can read it.
+    With `log=true`, it streams the committed entries of the log instead. It has no CORS headers,
+    so that no web page can read it.
     """
-    top = Form(b"", request.query).values.get(b"v2-subtree")
+    parameters = Form(b"", request.query).values
+    top = parameters.get(b"v2-subtree")
     replica = service.replica
     if top is not None and replica.store.peek(V2_DATA_SETTING_PATH) is not None:
         return without_cors(message_response(409, "--v2-data keeps v2's keys in v3's store"))
-    parts = await backup_parts(replica) if top is None else _subtree_parts(replica, top)
+    if top is not None:
+        parts = _subtree_parts(replica, top)
+    elif parameters.get(b"log") == b"true":
+        parts = _log_parts(replica)
+    else:
+        parts = await backup_parts(replica)
     content_type = (b"Content-Type", b"application/octet-stream")
     return Response(200, (content_type, service.v2_api.cluster_id), parts=parts, cors=False)
+
+
+def _log_parts(replica: ServerReplica) -> Iterator[bytes]:
+    raft_log = replica.raft.state.log
+    entries = raft_log.slice(raft_log.offset + 1, replica.commit_index + 1)
+    header = log.LogHeader(log.VERSION, replica.cluster_id, incarnation_tag(replica))
+    # The download keeps the entries in memory after the log has been compacted.
+    deadline = replica.clock.monotonic() + download_timeout_seconds(replica, data_bytes(entries))
+    chunks = _with_deadline(deadline, replica, log.encode_log(entries, replica.commit_index))
+    return write_frames(log.MAGIC, header, chunks)
 
 
 def _subtree_parts(replica: ServerReplica, top: bytes) -> Iterator[bytes]:

@@ -1,6 +1,5 @@
-"""The commands `vard-http backup`, `salvage`, `restore`, `inspect` and `import`."""
+"""The commands `vard-http backup`, `salvage`, `restore` and `import`."""
 
-import json
 import sys
 from collections.abc import Sequence
 from contextlib import ExitStack
@@ -10,7 +9,6 @@ from pathlib import Path
 from typing import Final
 
 import click
-import msgspec
 
 from vard_http._backup import archive, options
 from vard_http._backup.alarms import alarms_in, describe_alarm
@@ -33,8 +31,6 @@ from vard_http._backup.new_cluster import (
     plan_cluster,
 )
 from vard_http._backup.options import ConnectionOptions, read_password
-from vard_http._backup.recovery.inspection import inspect_file, inspect_location
-from vard_http._backup.recovery.report_text import render_report
 from vard_http._backup.recovery.restore import read_state
 from vard_http._backup.recovery.target import Target
 from vard_http._backup.restore_options import restore_options
@@ -52,7 +48,6 @@ from vard_http._migration.options import copy_options
 from vard_http._migration.sides import Choices, Side
 from vard_http._server.etcd_logs import choose_directory
 from vard_http._server.heap import tune_allocation
-from vard_http._util import terminal
 from vard_http._vardctl.main import session_for
 from vard_http._vardctl.output.console import CommandError
 from vard_http.client import Client
@@ -141,12 +136,12 @@ def backup(
         parts = archive.write_archive(content.header, content.chunks())
         saved = save(parts)
     else:
-        saved = download_backup(_connect(endpoint, context, connection), save)
+        saved = download_backup(connect(endpoint, context, connection), save)
     print_status(str(saved))
     return saved.to_json()
 
 
-def _connect(endpoints: str | None, context: str | None, connection: ConnectionOptions) -> Client:
+def connect(endpoints: str | None, context: str | None, connection: ConnectionOptions) -> Client:
     """Returns the client that vardctl would have with these options. Raises TransferError."""
     login = connection.read_login()
     values = {
@@ -244,7 +239,7 @@ def restore(
     check_target(data_dir)
     tune_allocation()
     identities = Identities(identity_files)
-    location, stored = _locate(file)
+    location, stored = locate_backup(file)
     source = Source(location, identities)
     target = Target(to_revision, to_time)
     content = read_state(source, stored, target, cluster, data_dir, skip_hash_check=skip_hash_check)
@@ -291,45 +286,6 @@ def _member_in(config_file: Path) -> tuple[Path, str, str, str, str]:
     peer_urls = ",".join(config.initial_advertise_peer_urls)
     data_dir = Path(config.data_dir).absolute()
     return data_dir, config.name, ",".join(members), peer_urls, config.backup_dir
-
-
-@click.command("inspect")
-@click.argument("address", metavar="FILE|LOCATION")
-@options.identity_option
-@options.cluster_option
-@click.option("--json", "as_json", is_flag=True, help="Print JSON.")
-@click.option(
-    "-w",
-    "--write-out",
-    "-o",
-    "--output",
-    type=click.Choice(["simple", "table", "fields", "json"]),
-    hidden=True,  # json is the same as --json, and the others are the default format.
-)
-@options.help_option
-def inspect(
-    address: str, identity_files: Sequence[Path], cluster: str, as_json: bool, write_out: str | None
-) -> None:
-    """Verify and describe a backup, a snapshot of etcd, or all backups in a location.
-
-    A location is a directory or s3://BUCKET/PREFIX/. The exit status is 1 if anything is damaged or
-    missing. The newest state is rebuilt in $TMPDIR. `vard-http snapshot status` does the same.
-    """
-    identities = Identities(identity_files)
-    location, stored = _locate(address)
-    source = Source(location, identities)
-    reports = [inspect_file(source, stored)] if stored else inspect_location(source, cluster)
-    problems = [problem for report in reports for problem in report.problems]
-    if as_json or write_out == "json":
-        document = msgspec.to_builtins(reports[0] if stored else {"backups": reports})
-        # orjson rejects file names that are not UTF-8.
-        terminal.write(json.dumps(document, indent=2))
-    else:
-        terminal.write("\n\n".join(map(render_report, reports)))
-    for problem in problems:
-        print_status(f"vard-http inspect: {problem}")
-    if problems:
-        raise click.exceptions.Exit(1)
 
 
 @click.command("import")
@@ -423,7 +379,7 @@ def import_(
     raise click.UsageError("give --from and --to, or --data-dir and --into")
 
 
-def _locate(address: str) -> tuple[Location, StoredFile | None]:
+def locate_backup(address: str) -> tuple[Location, StoredFile | None]:
     location, stored = locate(address)
     if stored is not None:
         require_no_hidden_location(address)

@@ -28,7 +28,8 @@ from vard_http._backup.recovery.target import Target
 from vard_http._backup.status import progress_bar
 from vard_http._config.identity import format_id
 from vard_http._gocompat.encoding import KEYS_PREFIX
-from vard_http._statemachine.v2 import Directory, Node
+from vard_http._statemachine.mvcc.store import MvccStore
+from vard_http._statemachine.v2 import Directory, Node, Store
 
 
 class Range(msgspec.Struct):
@@ -256,9 +257,12 @@ def _add_problem(report: Report, problem: str) -> None:
 
 
 def _count(report: Report, replay: Replay) -> None:
-    v2 = replay.machine.store
-    v3 = replay.v3.store
-    report.revision = replay.revision
+    count_state(report, replay.machine.store, replay.v3.store)
+
+
+def count_state(report: Report, v2: Store, v3: MvccStore) -> None:
+    """Fills in what the report says about the content of both stores."""
+    report.revision = v3.revisions.revision
     report.keys = v3.revisions.count(b"\0", b"\0")  # In etcd's API, this is the range of all keys.
     report.leases = sum(1 for _ in v3.leases)
     report.alarms = alarms_among(v3.alarms.metadata())

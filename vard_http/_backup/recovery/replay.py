@@ -44,6 +44,7 @@ class Replay:
     def __init__(self, storage: Storage, target: Target) -> None:
         self.v3 = _ObservedApplier(storage, self._freeze_at_target)
         self.machine = ServerMachine((self.v3, KeyHistoryApplier(storage.history)))
+        self.history = storage.history
         self.index = 0
         self.term = 0
         self.is_finished = False
@@ -67,7 +68,7 @@ class Replay:
 
     def apply(self, records: Iterable[Record], history_excluded: Sequence[bytes]) -> None:
         """Applies the records that follow `index`, and sets `is_finished` at the target."""
-        history = self._storage.history
+        history = self.history
         history.set_excluded(history_excluded)
         target = self._target
         store = self.v3.store

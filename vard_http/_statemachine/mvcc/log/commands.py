@@ -143,6 +143,17 @@ def proposal_time(body: bytes, kind: str) -> int:
     return int(proposed_at)
 
 
+def request_and_author(body: bytes, kind: str) -> tuple[Message, str]:
+    """Returns a command's request, and its author as the key history has it. Raises DecodeError."""
+    user = ""
+    if kind != KIND_V3:
+        user, body = split_user_command(body)
+    _, request = _decode(body)
+    _, _, address_length = _HEADER.unpack_from(body)
+    address = body[_HEADER.size : _HEADER.size + address_length].decode("utf-8", "replace")
+    return request, author_of(user.encode("utf-8", "surrogateescape"), address)
+
+
 def lease_or_alarm_request(body: bytes, kind: str) -> Message | None:
     """Returns the request of a command that changes leases or alarms, without decoding others."""
     if kind == KIND_ACCESS:
