@@ -38,13 +38,15 @@ SUBCOMMANDS: Final = {
     "gateway": "vard_http._cli.gateway:gateway",
     "import": "vard_http._cli.backup:import_",
     "init": "vard_http._cli.deploy.commands:init",
-    "inspect": "vard_http._cli.backup:inspect",
+    "inspect": "vard_http._cli.inspect:inspect",
     "install": "vard_http._cli.deploy.commands:install",
     "issue": "vard_http._cli.deploy.commands:issue",
     "move": "vard_http._cli.move:move",
+    "remove-member": "vard_http._cli.deploy.commands:remove_member",
     "renew": "vard_http._cli.deploy.commands:renew",
     "resize": "vard_http._cli.resize:resize",
     "restore": "vard_http._cli.backup:restore",
+    "revoke": "vard_http._cli.deploy.commands:revoke",
     "salvage": "vard_http._cli.backup:salvage",
 }
 """Says where each click command is defined. It is here so that a member need not import click."""

@@ -39,6 +39,7 @@ class ErrorText(Enum):
     )
     LEADER_CHANGED = ("leader changed",)
     NO_STABLE_LEADER = ("leader changed", "no leader", "timed out")
+    UNKNOWN_MEMBER = ("member not found",)
     SENT_TO_LEARNER = ("not supported for learner",)
     NOT_PROMOTABLE = ("only promote a learner",)
     """The member is a voter already, unless LEARNER_LAGS matches too."""

@@ -50,7 +50,11 @@ CHANGES = [
     *in_both_apis("user add ann", "user passwd ann", "role add ops", "user grant ann --roles ops"),
     *in_both_apis("role grant ops --path /a/* --rw", "role revoke ops --path /a/* --rw"),
     *in_both_apis("user revoke ann --roles ops", "role remove ops", "user remove ann"),
-    *("auth setup --grant shop=/shop/*", *in_both_apis("auth disable", "auth enable")),
+    *(
+        "auth setup --grant shop=/shop/*",
+        "auth passwd",
+        *in_both_apis("auth disable", "auth enable"),
+    ),
     *("context save a", "context use a", "context save b", "context remove b"),
 ]
 """These succeed in this order, if their input is a password."""
@@ -78,6 +82,7 @@ POLLS = ["cluster-health", "status", "top --once", "slow", "watchers", "du", "ch
 SERVER_PROGRAM = [
     "init --out new --member n1=localhost",
     *("issue shop", "add-member n2=localhost:3000", "renew", "install site/n1 --root root"),
+    "revoke shop",
     "backup copy.backup --endpoint {url} --ca-file {ca} --user root",
     "restore first.backup --data-dir restored",
     "salvage salvaged.backup --data-dir stopped",
@@ -91,8 +96,11 @@ COPIES = [
 ]
 """These need two clusters, and so are walked only as far as their password."""
 
-NOT_WALKED = {"inspect", "dev", "gateway", "resize"}
-"""These read or serve. `resize` has no input and no files, and follows no advertised URL."""
+NOT_WALKED = {"inspect", "dev", "gateway", "resize", "remove-member"}
+"""These read or serve. `resize` has no input and no files, and follows no advertised URL.
+
+`remove-member` needs the cluster of a site, which tests/e2e/site/ has.
+"""
 
 
 def command_names(command, name=""):
@@ -199,7 +207,7 @@ def test_vardctl_bears_each_slip(operator, credentials_sent):
             full = operator.process("vard_http._vardctl", line, is_disk_full=True)
             assert (full.returncode != 0, files()) == (True, before), line
             assert "Traceback" not in full.stderr, line
-        if line.startswith(("user add", "user passwd", "auth setup")):
+        if line.startswith(("user add", "user passwd", "auth setup", "auth passwd")):
             for empty in ("", "\n"):
                 index = operator.raft_index(operator.url)
                 result = run_with_environment(line.split(), operator.environment, empty.encode())

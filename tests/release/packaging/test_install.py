@@ -1,6 +1,7 @@
 """Tests `vard-http install` on a root directory of its own."""
 
 import os
+import re
 import shutil
 from pathlib import Path
 
@@ -91,3 +92,15 @@ def test_adding_a_member_does_not_advise_discarding_the_installed_settings(capsy
     advice = capsys.readouterr().out
     assert "initial-cluster" in advice
     assert "--replace-config" not in advice
+
+
+def test_a_revocation_list_that_the_installed_configuration_ignores_is_reported(capsys):
+    assert install("site/a") == 0
+    CONFIG.write_text(re.sub(r".*crl-file.*\n", "", CONFIG.read_text()))
+    assert main(["revoke", "admin"]) == 0
+    assert install("site/a") == 1
+    lines = re.findall(r"`([\w-]+: \S+)`", capsys.readouterr().err)
+    CONFIG.write_text("\n".join([CONFIG.read_text(), *lines]))
+    assert install("site/a") == 0
+    assert read_config(CONFIG).client_crl_file == "/etc/vard-http/ca.crl"
+    assert installed_files()["ca.crl"] == Path("site/a/ca.crl").read_bytes()

@@ -1,6 +1,6 @@
 """Writes, renews and installs a cluster's certificates and configuration (docs/start/deploy.md).
 
-Nothing here contacts a cluster, and a running member never imports it.
+Only removal.py contacts a cluster, and a running member imports nothing here.
 
 Start with commands.py.
 """

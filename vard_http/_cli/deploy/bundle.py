@@ -47,6 +47,11 @@ def read_config(path: Path) -> Config:
         raise DeployError(f"{path}: {error}") from None
 
 
+def revocation_settings(config: Config) -> dict[str, str]:
+    """Returns the paths of a member's revocation lists, by the names of their settings."""
+    return {"client-crl-file": config.client_crl_file, "peer-crl-file": config.peer_crl_file}
+
+
 def read_yaml_text(path: Path) -> str:
     """Returns a configuration file's text, decoded as YAML prescribes. Raises DeployError."""
     content = path.read_bytes()

@@ -1,7 +1,7 @@
 """Issues certificates that follow RFC 5280 as strictly as Python, Go and Chromium demand."""
 
 import contextlib
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
@@ -10,7 +10,7 @@ from typing import Final, Self
 from cryptography import x509
 from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives import hashes, serialization
-from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.hazmat.primitives.asymmetric import ec, types
 from cryptography.hazmat.primitives.serialization import Encoding, PrivateFormat, pkcs12
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
@@ -18,8 +18,10 @@ from vard_http._cli.deploy.plan import DeployError, parse_ip
 from vard_http._dial import pem
 
 Key = ec.EllipticCurvePrivateKey
+PublicKey = types.CertificatePublicKeyTypes
 
 CA_DAYS: Final = 3650
+DEFAULT_DAYS: Final = 365
 MAX_SERVER_DAYS: Final = 824
 """Apple's systems reject a server's certificate that spans over 825 days, backdating included."""
 
@@ -83,11 +85,8 @@ class Authority:
 
     def is_foreign(self, content: bytes) -> bool:
         """Returns whether a PEM file begins with a readable certificate from another CA."""
-        try:
-            certificate = x509.load_pem_x509_certificate(pem.certificates(content).encode())
-        except ValueError:
-            return False
-        return certificate.issuer != self.certificate.subject
+        certificate = first_certificate(content)
+        return certificate is not None and certificate.issuer != self.certificate.subject
 
     def issue(self, key: Key, name: str, days: int, hosts: Sequence[str] = ()) -> x509.Certificate:
         """Issues a client's certificate, which with `hosts` is also a server's."""
@@ -105,6 +104,18 @@ class Authority:
             builder = builder.add_extension(x509.SubjectAlternativeName(names), critical=False)
         builder = builder.add_extension(x509.ExtendedKeyUsage(usages), critical=False)
         return _sign(builder, self.certificate.subject, self.key, self._key_identifier())
+
+    def revocation_list(self, revocations: Mapping[int, datetime]) -> bytes:
+        """Returns a list in PEM format that revokes these serial numbers, each since its time."""
+        now = datetime.now(UTC)
+        entries = [
+            x509.RevokedCertificateBuilder(serial, since).build()
+            for serial, since in revocations.items()
+        ]
+        builder = x509.CertificateRevocationListBuilder(
+            self.certificate.subject, now - _BACKDATING, now + timedelta(days=CA_DAYS), [], entries
+        )
+        return builder.sign(self.key, hashes.SHA256()).public_bytes(Encoding.PEM)
 
     def _key_identifier(self) -> x509.SubjectKeyIdentifier | None:
         """Returns the one in the certificate, because other programs compute it in other ways."""
@@ -155,11 +166,18 @@ def encode_certificate(certificate: x509.Certificate) -> bytes:
     return certificate.public_bytes(Encoding.PEM)
 
 
+def first_certificate(content: bytes) -> x509.Certificate | None:
+    """Returns the certificate with which a PEM file begins, if that is readable."""
+    try:
+        return x509.load_pem_x509_certificate(pem.certificates(content).encode())
+    except ValueError:
+        return None
+
+
 def names_in(content: bytes) -> set[str]:
     """Returns the common name and the hosts of a PEM file's first certificate, if it has one."""
-    try:
-        certificate = x509.load_pem_x509_certificate(pem.certificates(content).encode())
-    except ValueError:
+    certificate = first_certificate(content)
+    if certificate is None:
         return set()
     common_names = certificate.subject.get_attributes_for_oid(NameOID.COMMON_NAME)
     names = {f"CN={name.value!s}" for name in common_names}

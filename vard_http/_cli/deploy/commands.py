@@ -1,4 +1,4 @@
-"""The command lines of `vard-http init`, `issue`, `add-member`, `renew` and `install`."""
+"""The command lines that create and change a site, and `vard-http install`."""
 
 from collections.abc import Sequence
 from pathlib import Path
@@ -7,11 +7,14 @@ from typing import Final
 import click
 
 from vard_http._backup.options import parse_path
-from vard_http._cli.deploy.certificates import CA_DAYS, MAX_SERVER_DAYS
-from vard_http._cli.deploy.plan import Application, DeployError, PlannedMember
+from vard_http._cli.deploy.certificates import CA_DAYS, DEFAULT_DAYS, MAX_SERVER_DAYS
+from vard_http._cli.deploy.plan import ADMIN, Application, DeployError, PlannedMember
+from vard_http._cli.deploy.removal import remove_from_cluster
 from vard_http._cli.deploy.service import Installer
-from vard_http._cli.deploy.site import changing_site, create_site
+from vard_http._cli.deploy.site import Renewal, Revocation, changing_site, create_site
+from vard_http._cli.deploy.templates import cluster_line
 from vard_http._command_line.json_output import json_option
+from vard_http._command_line.spellings import connection_option
 from vard_http._util.formatting import pluralize
 from vard_http._util.shell import shell_word
 from vard_http._util.terminal import write
@@ -20,7 +23,7 @@ _SHOW_DEFAULTS: Final = {"show_default": True}
 _days_option: Final = click.option(
     "--days",
     type=click.IntRange(1, CA_DAYS),
-    default=365,
+    default=DEFAULT_DAYS,
     metavar="N",
     help="Days until the certificates expire.",
 )
@@ -95,9 +98,26 @@ def init(members: Sequence[str], out: Path, days: int) -> None:
 @_days_option
 @json_option
 def issue(name: str, no_user: bool, path: Path, days: int) -> None:
-    """Issue a client certificate for the user NAME, in the site's folder NAME."""
+    """Issue a client certificate for the user NAME, in the site's folder NAME.
+
+    After `vard-http revoke NAME`, it gives that client or member a new key and certificate.
+    """
     with changing_site(path, days) as site:
-        site.add_application(Application(name, "" if no_user else name))
+        holder = site.plan.holders.get(name)
+        is_revoked = site.is_revoked(name)
+        if is_revoked and (isinstance(holder, PlannedMember) or holder is ADMIN):
+            if no_user:
+                raise DeployError(f"--no-user is only for applications, and {name} is none")
+            site.reissue(holder)
+        else:
+            site.add_application(Application(name, "" if no_user else name))
+    if isinstance(holder, PlannedMember):
+        write(f"Wrote {path / name}, with new keys. Copy it to {holder.host}, and run as root:")
+        write(f"    vard-http install {name}")
+        return
+    if is_revoked:
+        write(f"Wrote {path / name}, with a new key. Give it to its user.")
+        return
     write(f"Wrote {path / name}. To create its user, with access to its own keys:")
     write(f"    vardctl auth setup --grant '{name}=/{name}/*'")
     if no_user:
@@ -127,8 +147,99 @@ def add_member(text: str, path: Path, days: int) -> None:
     write(f"Wrote {path / member.name}. Copy it to {member.host}, and run there as root:")
     write(f"    vard-http install {member.name}\nThen admit it from here:")
     write(f"    vardctl member add --learner --promote {member.name} {shell_word(member.peer_url)}")
-    write("Finally, copy its line initial-cluster to the other members' configuration files.")
+    write("Finally, copy its line initial-cluster to the others' configurations, and restart them.")
     write("If you have changed their settings, such as for backups, change its settings too.")
+
+
+@click.command("remove-member", context_settings=_SHOW_DEFAULTS)
+@click.argument("name")
+@_site_option
+@connection_option(
+    "endpoints",
+    "endpoints",
+    metavar="URL,...",
+    help="Client URLs, as of tunnels (default: those of the site's other members).",
+)
+@json_option
+def remove_member(name: str, path: Path, endpoints: str | None) -> None:
+    """Remove a member from the running cluster and from the site, and revoke its certificates.
+
+    It connects with the certificate in the site's folder admin. If it is interrupted, repeat it.
+    """
+    with changing_site(path) as site:
+        member = site.plan.holders.get(name)
+        others = [other for other in site.plan.members if other.name != name]
+        if isinstance(member, PlannedMember):
+            if not others:
+                raise DeployError(f"{name} is the only member; add its successor first")
+            revocation = site.revoke(member)
+            other_lists = site.name_revocation_lists()
+            remove_from_cluster(path, member, others, endpoints or "")
+            edited = site.drop_member(member)
+            _report_revocation(name, revocation, other_lists)
+            for file in edited:
+                write(f"Note: the list of members in {file} was edited; remove {name} yourself.")
+        elif member or name not in site.removed_members():
+            names = ", ".join(other.name for other in others)
+            raise DeployError(f"{path} has no member {shell_word(name)}, only {names}")
+    write(f"Removed {name}. Its folder is now in {site.removed_folder(name)}.")
+    write("If its machine still runs, disable the service vard-http there, and delete its data.")
+    _advise_installation(path, others)
+    write("Then put this line into their configuration files, and restart them one at a time:")
+    write(f"    {cluster_line(site.plan)}")
+    write("Finally, give the applications their folders again, whose env lists the members.")
+
+
+@click.command(context_settings=_SHOW_DEFAULTS)
+@click.argument("name")
+@_site_option
+@json_option
+def revoke(name: str, path: Path) -> None:
+    """Revoke all certificates of the application or member NAME.
+
+    Once a member has its folder again, it ends their connections and rejects them, without a
+    restart. `vard-http issue NAME` then makes a new key and certificate.
+    """
+    with changing_site(path) as site:
+        holder = site.plan.holders.get(name)
+        if holder is None:
+            names = ", ".join(site.plan.holders)
+            raise DeployError(f"{path} has no certificate for {shell_word(name)}, only for {names}")
+        revocation = site.revoke(holder)
+        if files := revocation.foreign_files:
+            raise DeployError(f"{files[0]} is from your own CA; revoke it there")
+        if not revocation.has_revoked:
+            raise DeployError(f"{path / name} has no certificate to revoke; put it back")
+        other_lists = site.name_revocation_lists()
+    _report_revocation(name, revocation, other_lists)
+    write(f"Revoked the certificates of {name}. They work until the members have the new lists.")
+    if isinstance(holder, PlannedMember):
+        write(f"{name} is then cut off, and counts as a failed member. To keep it, first run:")
+        write(f"    vard-http issue {name}")
+    _advise_installation(path, site.plan.members)
+
+
+def _report_revocation(name: str, revocation: Revocation, other_lists: Sequence[Path]) -> None:
+    """Warns of each way in which a certificate of `name` may go on working."""
+    warnings = [
+        f"{file} is from your own CA; revoke it there." for file in revocation.foreign_files
+    ]
+    if not (revocation.has_revoked or warnings):
+        warnings.append(f"the site has no certificate of {name}, so none was revoked.")
+    if revocation.may_be_incomplete:
+        warnings.append(
+            f"if vard-http 0.14 or earlier has renewed {name}, the certificates from before that"
+            " are not known, and work until they expire."
+        )
+    warnings += [f"{file} names other revocation lists than the site's." for file in other_lists]
+    for warning in warnings:
+        write(f"Warning: {warning}", err=True)
+
+
+def _advise_installation(path: Path, members: Sequence[PlannedMember]) -> None:
+    write("Copy these folders to their machines, and run there as root:")
+    for member in members:
+        write(f"    vard-http install {member.name}    # {path / member.name}, on {member.host}")
 
 
 @click.command(context_settings=_SHOW_DEFAULTS)
@@ -145,7 +256,7 @@ def renew(path: Path, days: int, drop_names: bool = False) -> None:
     missing one is created.
     """
     with changing_site(path, days) as site:
-        renewed = site.renew()
+        outcomes = site.renew()
         losses = site.lost_names()
         for file, names in losses.items():
             write(f"{file} loses {', '.join(names)}.", err=True)
@@ -157,11 +268,13 @@ def renew(path: Path, days: int, drop_names: bool = False) -> None:
     for file in site.kept_authorities():
         write(f"Note: {file} is your own CA. It has signed, but was not renewed itself.")
     _warn_of_long_validity(days)
-    for name, is_renewed in renewed.items():
-        if is_renewed:
+    for name, outcome in outcomes.items():
+        if outcome is Renewal.DONE:
             valid_days = site.valid_days(name)
             limit = ", until its CA expires" if valid_days < days else ""
             write(f"Renewed {path / name} for {pluralize(valid_days, 'day', 'days')}{limit}.")
+        elif outcome is Renewal.REVOKED:
+            write(f"Not renewed: {name} is revoked. `vard-http issue {name}` makes a new key.")
         else:
             remedy = "If it is in use, put it back, or create it empty for new keys, and repeat."
             write(f"Not renewed: {path / name} is missing. {remedy}", err=True)

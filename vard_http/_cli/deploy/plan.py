@@ -130,6 +130,12 @@ class Plan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
                     )
 
     @property
+    def holders(self) -> dict[str, PlannedMember | Application]:
+        """Returns all that have certificates, by name."""
+        holders: list[PlannedMember | Application] = [*self.members, ADMIN, *self.applications]
+        return {holder.name: holder for holder in holders}
+
+    @property
     def initial_cluster(self) -> str:
         return ",".join(f"{member.name}={member.peer_url}" for member in self.members)
 

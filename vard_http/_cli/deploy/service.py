@@ -18,6 +18,7 @@ from vard_http._cli.deploy.bundle import (
     read_bundle,
     read_config,
     read_yaml_text,
+    revocation_settings,
 )
 from vard_http._cli.deploy.handshakes import check_against_installed
 from vard_http._cli.deploy.plan import DeployError
@@ -81,6 +82,21 @@ class Installer:
         # A renewal must not start a member that the operator has stopped.
         if is_first or not self._has_run():
             self._enable()
+        self._check_revocation_lists(bundle)
+
+    def _check_revocation_lists(self, bundle: Bundle) -> None:
+        """Raises DeployError if the installed configuration, as one of 0.14, ignores a list."""
+        installed = revocation_settings(read_config(self._config_file))
+        lines = [
+            f"`{setting}: {CONFIG_DIRECTORY / Path(file).name}`"
+            for setting, file in revocation_settings(bundle.config).items()
+            if file and not installed[setting]
+        ]
+        if lines:
+            raise DeployError(
+                f"the member still accepts revoked certificates; add {' and '.join(lines)} to"
+                f" {self._config_file}, and run `systemctl restart {_SERVICE}`"
+            )
 
     def _has_run(self) -> bool:
         data = DATA_DIRECTORY / read_config(self._config_file).data_dir

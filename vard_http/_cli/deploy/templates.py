@@ -8,6 +8,7 @@ from vard_http._cli.deploy.plan import Plan, PlannedMember, join_address, parse_
 
 CONFIG_FILE: Final = "vard-http.yaml"
 ENV_FILE: Final = "env"
+REVOCATION_SETTINGS: Final = {"client-crl-file": "ca.crl", "peer-crl-file": "peer-ca.crl"}
 
 
 def configuration(plan: Plan, member: PlannedMember, state: str) -> str:
@@ -35,10 +36,12 @@ cert-file: {name}.pem
 key-file: {name}-key.pem
 trusted-ca-file: ca.pem
 client-cert-auth: true
+client-crl-file: ca.crl
 peer-cert-file: {name}-peer.pem
 peer-key-file: {name}-peer-key.pem
 peer-trusted-ca-file: peer-ca.pem
 peer-client-cert-auth: true
+peer-crl-file: peer-ca.crl
 
 auto-compaction-retention: 1h  # Omit this under Kubernetes, which compacts by itself.
 backup-dir: backups

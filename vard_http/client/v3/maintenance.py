@@ -73,9 +73,9 @@ def disarm(alarm: Alarm) -> Call[None]:
     return rpc_call("maintenance/alarm", message).returning(lambda _: None)
 
 
-def members() -> Call[list[Member]]:
-    """Returns the members of the cluster."""
-    call = rpc_call("cluster/member/list", {})
+def members(*, linearizable: bool = False) -> Call[list[Member]]:
+    """Returns the members of the cluster. Only a `linearizable` list is certain to be current."""
+    call = rpc_call("cluster/member/list", {"linearizable": True} if linearizable else {})
     return call.returning(lambda response: [_member(each) for each in response["members"]])
 
 
