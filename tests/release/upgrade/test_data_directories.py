@@ -63,7 +63,7 @@ def test_the_dumps_by_a_release_load_the_keys_of_its_directory(version, tmp_path
         original.start()
         for name in dump_names(version):
             with start_server("vard") as target:
-                loaded = vardctl(target, "load", "--assume-complete", str(copies / name))
+                loaded = vardctl(target, "load", str(copies / name))
                 assert loaded.status == 0, loaded.err
                 if name.startswith("v2"):
                     assert tree(target) == tree(original)

@@ -70,7 +70,7 @@ _CONFLICT_ADVICE: Final = {
 @click.option(
     "--assume-complete",
     is_flag=True,
-    help="Accept a YAML dump of 0.12 or earlier, which does not show whether it was cut short.",
+    help="Let --mode replace use a YAML dump of 0.12 or earlier, which may be cut short.",
 )
 @api_flags
 @pass_session
@@ -94,10 +94,11 @@ def load(
     try:
         text = file.read()
         dumped = parse_file(text, file_format)
-        if may_be_cut(text, dumped) and not assume_complete:
+        if mode == "replace" and may_be_cut(text, dumped) and not assume_complete:
             raise DocumentError(
-                "a YAML dump of 0.12 or earlier does not show whether it was cut short; check that"
-                " it ends with the last key, and give --assume-complete"
+                "a YAML dump of 0.12 or earlier does not show whether it was cut short, and"
+                " --mode replace would delete the keys that it lacks; check that it ends with the"
+                " last key, and give --assume-complete"
             )
         # A v3 dump selects v3 by itself, unless the user has chosen an API.
         uses_v3 = (not session.options.api and dumped.api == V3_API) or session.select(False, True)
