@@ -10,7 +10,6 @@ from dataclasses import dataclass, replace
 from http import HTTPStatus
 from typing import Final
 
-from vard_http._backup.etcd.apply_rules import OPEN_RPCS_WARNING, has_open_rpcs
 from vard_http._dial.grpc import CallFailed, Code
 from vard_http._protobuf import messages as pb
 from vard_http._standby.local import LocalCopy
@@ -84,13 +83,6 @@ def compare_settings(source: SourceSettings, members: Sequence[MemberSettings]) 
             "only some members take over an address of the source: check --takeover-client-urls"
             f" on {', '.join(unaddressed)}"
         )
-    if source.has_auth and source.version < (3, 6):
-        warnings.append(
-            "while they are fenced, etcd 3.4 and 3.5 let anybody change users and roles without a"
-            " login; that aborts the takeover, but stays in etcd: keep untrusted clients away"
-        )
-    if source.has_auth and has_open_rpcs(source.version):
-        warnings.append(OPEN_RPCS_WARNING)
     return warnings
 
 

@@ -108,6 +108,7 @@ async def _check_members(
             )
     reached = [each.url for each in routes.probes if each.cluster_id == source_id]
     trusted = list(filter(source.trusts, reached))
+    await preconditions.check_auth(local, source, sorted({connection.url, *trusted}))
     await all_of(preconditions.check_quota(source, url) for url in trusted)
     await all_of(preconditions.check_agreement(connection, url) for url in trusted)
     if not query.discard_v2:

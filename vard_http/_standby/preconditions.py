@@ -17,6 +17,10 @@ from vard_http._statemachine.mvcc.standby.state import SourceMember
 
 MAX_LAG_SECONDS: Final = 5.0
 
+_REPLACE_ETCD: Final = (
+    "replace the program etcd by vard-http instead, which keeps all data (docs/guides/migration.md)"
+)
+
 _ALARM_NAMES: Final = {alarm.value: alarm.name for alarm in AlarmType}
 
 
@@ -103,11 +107,44 @@ async def check_agreement(followed: SourceConnection, url: str) -> None:
         )
 
 
+async def opens_under_fence(local: LocalCopy, source: Source, urls: Sequence[str]) -> bool:
+    """Returns whether a fence would switch off the source's authentication.
+
+    Before 3.6, a CORRUPT alarm replaces the part of etcd that checks permissions.
+    """
+
+    async def is_affected(url: str) -> bool:
+        async with source.connect(url) as connection:
+            return version_numbers((await connection.status()).version) < (3, 6)
+
+    if not local.store.auth.enabled or any(await all_of(map(source.is_vard_http, urls))):
+        return False
+    return any(await all_of(map(is_affected, urls)))
+
+
+async def check_auth(local: LocalCopy, source: Source, urls: Sequence[str]) -> None:
+    if await opens_under_fence(local, source, urls):
+        raise Refused(
+            "the source has authentication, but while it is fenced, etcd before 3.6 lets anybody"
+            f" make itself root: {_REPLACE_ETCD}"
+        )
+
+
+async def _is_etcd_with_v2(source: Source, url: str) -> bool:
+    status, _ = await source.try_get(url, "/v2/keys/")
+    return status not in (None, HTTPStatus.NOT_FOUND) and not await source.is_vard_http(url)
+
+
 async def check_v2(source: Source, urls: Sequence[str], version: str = "") -> None:
-    """Raises Refused if the source has v2 keys, or may have some that cannot be listed.
+    """Raises Refused if the source has v2 keys, may have some, or is an etcd that accepts some.
 
     etcd 3.6 has no v2. vard_http may claim that version, but has no port for gRPC alone.
     """
+    if any(await all_of(_is_etcd_with_v2(source, url) for url in urls)):
+        raise Refused(
+            "the source serves v2, whose keys a standby does not follow, and whose writes the fence"
+            f" does not stop: {_REPLACE_ETCD}, or give --discard-v2 to lose all v2 keys"
+        )
     found = await all_of(source.has_v2_keys(url) for url in urls)
     if any(found):
         raise Refused(

@@ -169,8 +169,10 @@ class Source:
 
         After SIGTERM, etcd closes its addresses up to 7 s apart. vard_http closes all at once.
         """
-        if count_addresses(await self.flags(url)) == 1:
-            return True
+        return count_addresses(await self.flags(url)) == 1 or await self.is_vard_http(url)
+
+    async def is_vard_http(self, url: str) -> bool:
+        """Returns whether the member shows that it is vard_http, which may claim etcd's version."""
         status, _ = await self.anonymous().try_get(url, PATH)
         return status not in (None, HTTPStatus.NOT_FOUND)
 

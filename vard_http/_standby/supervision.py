@@ -13,6 +13,7 @@ from vard_http._standby.local import TRANSIENT_ERRORS, LocalCopy
 from vard_http._standby.messages import Comparison
 from vard_http._standby.old_source import PROBLEMS_AND_ADVICE, OwnHistory, compare
 from vard_http._standby.phases import FENCED, is_overdue
+from vard_http._standby.preconditions import opens_under_fence
 from vard_http._standby.probing import serves
 from vard_http._standby.reconciler import Reconciler
 from vard_http._standby.source import Source, is_denial
@@ -126,7 +127,11 @@ async def _look_for_old_source(local: LocalCopy, source: Source) -> None:
     progress.old_source_url = url
     progress.old_source_comparison = comparison
     is_replaced = was_forced(local.store) and comparison in ("given up", "diverged")
-    if is_replaced and local.fence_source_from:
+    if (
+        is_replaced
+        and local.fence_source_from
+        and not await opens_under_fence(local, source, [url])
+    ):
         await _fence_old_source(local, source, url)
 
 

@@ -381,7 +381,7 @@ def main(arguments: Sequence[str]) -> int:
 
 
 def _run_takeover(stack: contextlib.ExitStack, directory: Path) -> int:
-    etcd = stack.enter_context(running_cluster("etcd", 3)).servers
+    etcd = stack.enter_context(running_cluster("etcd", 3, ["--enable-v2=false"])).servers
     urls = [server.endpoint.client_url for server in etcd]
     standby = stack.enter_context(contextlib.closing(Cluster("vard", 3)))
     for server, url in zip(standby.servers, urls, strict=True):

@@ -195,10 +195,11 @@ def test_a_takeover_does_not_drop_hidden_v2_keys(kind):
         takeover = ("standby", "takeover", "--yes", "--stop-source", kill_command(old))
         assert "give --discard-v2" in vardctl(new, *takeover).err
         request(old, "DELETE", "/v2/keys/_hidden?recursive=true", {})
-        assert vardctl(new, *takeover).status == 0
+        # etcd's fence would not stop a last v2 write.
+        assert (vardctl(new, *takeover).status == 0) == (kind == "vard")
 
 
-def test_a_yaml_dump_that_may_be_cut_needs_the_users_word():
+def test_a_yaml_dump_that_may_be_cut_deletes_only_on_the_users_word():
     dump = (
         b"format: vardctl-dump\nversion: 1\nkey: /\ntaken: '2026'\nnodes:\n- key: /a\n  value: a\n"
     )
@@ -207,4 +208,8 @@ def test_a_yaml_dump_that_may_be_cut_needs_the_users_word():
         refused = vardctl(server, "load", "--mode=replace", stdin=dump)
         assert (refused.status, "--assume-complete" in refused.err) == (1, True)
         assert get(server, "/v2/keys/b").status == 200
-        assert vardctl(server, "load", "--assume-complete", stdin=dump).status == 0
+        assert vardctl(server, "load", stdin=dump).status == 0
+        assert [get(server, f"/v2/keys/{key}").status for key in "ab"] == [200, 200]
+        replace = ("load", "--mode=replace", "--assume-complete")
+        assert vardctl(server, *replace, stdin=dump).status == 0
+        assert get(server, "/v2/keys/b").status == 404

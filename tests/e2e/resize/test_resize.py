@@ -130,7 +130,9 @@ def test_a_takeover_from_a_source_without_auth_enables_it(tmp_path):
         standby = (sys.executable, "-m", "vard_http._vardctl", *access, "standby")
         wait_until(lambda: subprocess.run([*standby, "status"]).returncode == 0, "it is verified")
         stop = f"--stop-source=kill -9 {source.pid}"
-        subprocess.run([*standby, "takeover", "--yes", "--source-isolated", stop], check=True)
+        subprocess.run(
+            [*standby, "takeover", "--yes", "--discard-v2", "--source-isolated", stop], check=True
+        )
 
         def is_closed():
             return "user name is empty" in str(post_v3(server, "kv/range", key="YQ=="))

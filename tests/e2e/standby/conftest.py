@@ -2,8 +2,8 @@ import pytest
 
 from tests.e2e.standby.bystander import Bystander
 from tests.harness.servers.processes import Server, start_server
-from tests.harness.servers.standby import SOURCE_FLAGS
-from vard_http._standby import follower, governor, local, reconciler, verification
+from tests.harness.servers.standby import ETCD_FLAGS, SOURCE_FLAGS
+from vard_http._standby import follower, governor, local, preconditions, reconciler, verification
 
 
 @pytest.fixture(autouse=True)
@@ -62,5 +62,21 @@ def bystanders(monkeypatch):
 
 @pytest.fixture
 def etcd():
+    with start_server("etcd", ETCD_FLAGS) as server:
+        yield server
+
+
+@pytest.fixture
+def etcd_with_v2():
     with start_server("etcd", SOURCE_FLAGS) as server:
         yield server
+
+
+@pytest.fixture
+def as_etcd_3_6(monkeypatch):
+    """Lets embedded standbys fence an older etcd that has authentication, as they would 3.6."""
+
+    async def opens_under_fence(*_):
+        return False
+
+    monkeypatch.setattr(preconditions, "opens_under_fence", opens_under_fence)

@@ -9,7 +9,7 @@ from tests.harness.clients.reports import send
 from tests.harness.clients.v3 import post_v3, to_base64
 from tests.harness.servers.processes import start_server
 from tests.harness.servers.standby import (
-    SOURCE_FLAGS,
+    ETCD_FLAGS,
     await_equal,
     await_status,
     client,
@@ -27,7 +27,8 @@ pytestmark = pytest.mark.etcd
 TAKEOVER = ("standby", "takeover", "--yes", "--stop-source")
 
 
-def test_only_the_promotion_makes_it_ready_and_v2_keys_stay_behind(etcd):
+def test_only_the_promotion_makes_it_ready_and_v2_keys_stay_behind(etcd_with_v2):
+    etcd = etcd_with_v2
     succeeds(etcd, "set", "/k", "v")
     with Server(standby_of=url_of(etcd)) as standby:
         await_status(standby, healthy=True)
@@ -52,9 +53,10 @@ def test_a_lease_starts_again_with_its_full_ttl(etcd):
 
 
 @pytest.mark.parametrize("has_jwts", [False, True])
+@pytest.mark.usefixtures("as_etcd_3_6")
 def test_only_a_jwt_of_the_same_key_outlasts_the_takeover(tmp_path, bystanders, has_jwts):
     setting = jwt_setting(tmp_path) if has_jwts else "simple"
-    with start_server("etcd", (*SOURCE_FLAGS, f"--auth-token={setting}")) as etcd:
+    with start_server("etcd", (*ETCD_FLAGS, f"--auth-token={setting}")) as etcd:
         bystanders[etcd].close()  # It has no login.
         bystanders[etcd].join()
         enable_auth(etcd)

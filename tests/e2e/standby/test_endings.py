@@ -19,7 +19,7 @@ from tests.harness.servers.cluster import running_cluster
 from tests.harness.servers.processes import start_server
 from tests.harness.servers.standby import (
     CHECK_ERRORS,
-    SOURCE_FLAGS,
+    ETCD_FLAGS,
     act,
     await_status,
     content,
@@ -208,7 +208,7 @@ def test_a_source_that_dies_after_the_abort_is_replaced_as_advised(etcd):
 def test_a_fence_that_cannot_be_removed_is_handled_as_advised(is_stopped, monkeypatch):
     with (
         hidden_address() as flag,
-        start_server("etcd", [*SOURCE_FLAGS, flag]) as etcd,
+        start_server("etcd", [*ETCD_FLAGS, flag]) as etcd,
         Link(etcd.port) as link,
         Server(standby_of=link.url) as standby,
     ):
@@ -257,6 +257,7 @@ def test_a_closed_forwarder_is_no_stop(etcd, is_client_port_known, monkeypatch):
         ("auth disable", "auth was disabled"),
     ],
 )
+@pytest.mark.usefixtures("as_etcd_3_6")
 def test_a_change_of_accounts_under_the_fence_aborts_and_is_named(etcd, change, named):
     post_v3(etcd, "auth/user/add", name="ann", password="")
     enable_auth(etcd)
@@ -349,7 +350,7 @@ def test_a_source_that_hides_its_auth_revision_is_watched_too(etcd, monkeypatch)
 
 def test_a_stop_that_completes_after_the_loss_of_the_quorum_leads_to_the_promotion(monkeypatch):
     abort = standby_takeover.abort_takeover
-    with running_cluster("etcd", 2, SOURCE_FLAGS) as cluster:
+    with running_cluster("etcd", 2, ETCD_FLAGS) as cluster:
         early, late = cluster.servers
 
         def abort_too_late(session):

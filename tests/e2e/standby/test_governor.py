@@ -16,7 +16,7 @@ from tests.harness.servers.processes import Server as Process
 from tests.harness.servers.processes import start_server
 from tests.harness.servers.standby import (
     CHECK_ERRORS,
-    SOURCE_FLAGS,
+    ETCD_FLAGS,
     await_equal,
     await_problem,
     await_status,
@@ -51,7 +51,7 @@ def remote():
     """Yields an etcd with 8 MB of data and a quota of 16 MB, and the only link to it."""
     with (
         hidden_address() as flag,
-        start_server("etcd", [*SOURCE_FLAGS, flag, "--quota-backend-bytes=16000000"]) as etcd,
+        start_server("etcd", [*ETCD_FLAGS, flag, "--quota-backend-bytes=16000000"]) as etcd,
         Link(etcd.port) as link,
     ):
         fill(etcd, KEYS)
@@ -248,7 +248,7 @@ def test_only_passwords_cost_a_snapshot(etcd):
 
 
 def test_learned_members_replace_the_only_configured_one_when_it_is_reinstalled():
-    with running_cluster("etcd", 3, SOURCE_FLAGS) as cluster:
+    with running_cluster("etcd", 3, ETCD_FLAGS) as cluster:
         first, other = cluster.followers()
         with Server(standby_of=url_of(first)) as standby:
             await_status(standby, healthy=True)

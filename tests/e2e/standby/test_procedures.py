@@ -57,7 +57,7 @@ def shell(tmp_path, bystanders):
             shell.start(machine)
         start_etcd(shell, "first")
         shell.type("vard-http issue operator --no-user\n. site/operator/env\n")
-        for command in ("put k before", "user add root", "auth enable"):
+        for command in ("put k before", "user add root"):
             shell.type(f"{ETCDCTL} {command}")
         files = shell.type("echo $ETCDCTL_CACERT $ETCDCTL_CERT $ETCDCTL_KEY").split()
         port = int(shell.localize("10.0.0.1:2379", 1).rpartition(":")[2])
@@ -77,6 +77,7 @@ def shell(tmp_path, bystanders):
 def test_moving_from_etcd_and_back(shell, bystanders):
     shell.type(command_blocks("guides/standby.md", MOVE)[1])
     bystanders["etcd"].close()
+    shell.type(f"{ETCDCTL} auth enable")  # A takeover refuses etcd 3.4 and 3.5 if they have that.
     assert "before" in shell.type(f"{ETCDCTL} put k after --prev-kv")
     assert "user name is empty" in shell.type(f"unset ETCDCTL_USER; ! {ETCDCTL} get k 2>&1")
     dry_run, restore, hand_back = command_blocks("guides/hand-back.md", "The move")

@@ -11,7 +11,7 @@ from tests.harness.clients.rpc import Rpc
 from tests.harness.samples.etcd_histories import History, log_in
 from tests.harness.servers.cluster import running_cluster
 from tests.harness.servers.standby import (
-    SOURCE_FLAGS,
+    ETCD_FLAGS,
     await_equal,
     content,
     hidden_address,
@@ -57,7 +57,7 @@ class SourceHistory(History):
 def test_the_copy_is_exact_after_every_fault_and_after_the_takeover(kind, seed):
     rng = random.Random(seed)
     with ExitStack() as stack:
-        flags = [*SOURCE_FLAGS, stack.enter_context(hidden_address())]
+        flags = [*ETCD_FLAGS, stack.enter_context(hidden_address())]
         source = stack.enter_context(running_cluster(kind, 3, flags))
         links = [stack.enter_context(Link(server.port)) for server in source.servers]
         first = source.servers[0]

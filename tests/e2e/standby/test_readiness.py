@@ -21,7 +21,7 @@ from tests.harness.servers.processes import Endpoint, start_server
 from tests.harness.servers.processes import Server as Process
 from tests.harness.servers.standby import (
     CHECK_ERRORS,
-    SOURCE_FLAGS,
+    ETCD_FLAGS,
     await_status,
     content,
     enable_auth,
@@ -70,7 +70,7 @@ class Balancer(Link):
 
 def start_source(stack, path, shape):
     """Returns the running voters, and all running members."""
-    flags = [*SOURCE_FLAGS, "--strict-reconfig-check=false"]
+    flags = [*ETCD_FLAGS, "--strict-reconfig-check=false"]
     if path in ("only a balancer", "forwarded ports"):
         flags.append(stack.enter_context(hidden_address()))
     cluster = stack.enter_context(closing(Cluster("etcd", 3, flags)))
@@ -132,6 +132,7 @@ def lower_quota(server):
 
 
 @pytest.mark.parametrize(("path", "shape"), COMBINATIONS, ids=str)
+@pytest.mark.usefixtures("as_etcd_3_6")
 def test_ready_means_that_it_works(path, shape):
     with ExitStack() as stack:
         voters, members = start_source(stack, path, shape)
@@ -189,8 +190,9 @@ def test_each_setting_that_differs_is_named_until_it_is_equal(kind):
         assert content(old) == before, "probing the limits has changed the source"
 
 
+@pytest.mark.usefixtures("as_etcd_3_6")
 def test_a_source_with_auth_is_not_opened_through_v2():
-    with start_server("etcd", [*SOURCE_FLAGS, "--enable-v2=false"]) as etcd:
+    with start_server("etcd", ETCD_FLAGS) as etcd:
         enable_auth(etcd)
         with Server(standby_of=url_of(etcd), standby_user="root:secret") as standby:
             await_status(standby, healthy=True)
@@ -198,20 +200,19 @@ def test_a_source_with_auth_is_not_opened_through_v2():
             assert send(standby, "GET", "/v2/keys")[0] == 401
 
 
-def test_the_dry_run_and_both_imports_warn_of_clients_without_a_token(etcd, tmp_path):
+def test_both_imports_warn_of_clients_without_a_token(etcd, tmp_path):
     version = parse_release(post_v3(etcd, "maintenance/status")["version"])
     put(etcd, "k", "v")
     enable_auth(etcd)
     before = content(etcd)
     with Server(standby_of=url_of(etcd), standby_user="root:secret") as standby:
         await_status(standby, healthy=True)
-        outputs = [vardctl(standby, *DRY_RUN).err]
+        vardctl(standby, *DRY_RUN)
     assert content(etcd) == before, "following or the dry run has changed the source"
     with Server() as target:
-        outputs.append(
-            run("import", "--from", url_of(etcd), "--from-user=root:secret", "--to", url_of(target))
-        )
+        source = ("--from", url_of(etcd), "--from-user=root:secret")
+        outputs = [run("import", *source, "--to", url_of(target))]
     etcd.kill()
     directories = ("--data-dir", etcd.directory / "data", "--into", tmp_path / "new")
     outputs.append(run("import", *directories, "--etcd-version", ".".join(map(str, version))))
-    assert ["Patroni" in output for output in outputs] == [has_open_rpcs(version)] * 3
+    assert ["Patroni" in output for output in outputs] == [has_open_rpcs(version)] * 2

@@ -33,6 +33,7 @@ from tests.harness.servers.standby import (
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.waiting import wait_until
 from vard_http._standby import source
+from vard_http._standby.differences import version_numbers
 from vard_http._standby.local import LocalCopy
 from vard_http._standby.messages import ACCOUNTS_CHANGED
 from vard_http._statemachine.mvcc.standby import commands
@@ -209,7 +210,7 @@ def test_a_standby_that_was_down_under_the_fence_is_not_promoted(etcd, remedy):
 def test_the_watch_outlasts_a_slow_stop_that_begins_with_the_leader(kind, name):
     """The source has no leader at first, and then no quorum."""
     with (
-        running_cluster(kind, 3, ["--election-timeout=3000"]) as old,
+        running_cluster(kind, 3, ["--election-timeout=3000", "--enable-v2=false"]) as old,
         Server(standby_of=[url_of(each) for each in old.servers]) as standby,
     ):
         await_status(standby, healthy=True)
@@ -248,6 +249,7 @@ def test_nothing_is_promoted_while_the_source_may_serve(etcd, monkeypatch):
 
 @pytest.mark.ci
 @pytest.mark.etcd
+@pytest.mark.usefixtures("as_etcd_3_6")
 def test_a_change_of_the_standbys_own_password_under_the_fence_aborts_it(etcd):
     enable_auth(etcd)
     with Server(standby_of=url_of(etcd), standby_user="root:secret") as standby:
@@ -261,6 +263,25 @@ def test_a_change_of_the_standbys_own_password_under_the_fence_aborts_it(etcd):
             assert ACCOUNTS_CHANGED in await_status(standby)["abort_reason"]
 
         wait_until(is_aborted, stops_raising=CHECK_ERRORS)
+
+
+@pytest.mark.ci
+@pytest.mark.etcd
+def test_an_etcd_that_checks_no_permissions_under_a_fence_is_never_fenced(etcd):
+    is_affected = version_numbers(post_v3(etcd, "maintenance/status")["version"]) < (3, 6)
+    enable_auth(etcd)
+    with Server(standby_of=url_of(etcd), standby_user="root:secret") as standby:
+        await_status(standby, healthy=True)
+        result = vardctl(standby, *TAKEOVER, kill_command(etcd))
+        assert (result.status != 0, "replace the program" in result.err) == (is_affected,) * 2
+        if is_affected:
+            assert "error" in post_v3(etcd, "auth/role/add", name="anonymous")
+            etcd.kill()
+            succeeds(standby, "standby", "promote", "--force", "--yes")
+            etcd.start()
+            wait_until(lambda: await_status(standby)["old_source"], stops_raising=CHECK_ERRORS)
+            succeeds(etcd, "put", "--v3", "k", "v")
+            assert "error" in post_v3(etcd, "auth/role/add", name="anonymous")
 
 
 @pytest.mark.etcd
@@ -299,10 +320,12 @@ def test_a_peer_port_that_has_always_refused_does_not_show_the_stop(etcd, monkey
 
 
 @pytest.mark.etcd
-def test_v2_keys_and_alarms_stop_it(etcd, bystanders):
+def test_v2_and_alarms_stop_it(etcd_with_v2, bystanders):
+    etcd = etcd_with_v2
     dry_run = ("standby", "takeover", "--dry-run")
     with Server(standby_of=url_of(etcd)) as standby:
         await_status(standby, healthy=True)
+        assert "replace the program" in fails(standby, *TAKEOVER, kill_command(etcd))
         succeeds(etcd, "set", "/k", "v")
         assert "v2 keys" in fails(standby, *dry_run)
         assert "ready" in succeeds(standby, *dry_run, "--discard-v2")

@@ -17,6 +17,8 @@ from tests.harness.waiting import wait_until
 from vard_http.client import v3
 
 SOURCE_FLAGS = ("--bcrypt-cost=4", "--heartbeat-interval=50", "--election-timeout=500")
+ETCD_FLAGS = (*SOURCE_FLAGS, "--enable-v2=false")
+"""A takeover refuses an etcd that serves v2."""
 
 CHECK_ERRORS = (AssertionError, grpc.RpcError)
 """A check raises these while a standby has not reached the expected state."""

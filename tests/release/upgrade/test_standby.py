@@ -32,7 +32,7 @@ def test_an_upgraded_standby_follows_and_can_take_over(version):
         standby.start()
         put(etcd, "k", "v")
         await_equal(etcd, standby)
-        succeeds(standby, "standby", "takeover", "--dry-run")
+        succeeds(standby, "standby", "takeover", "--dry-run", "--discard-v2")
 
 
 def test_a_takeover_that_0_8_began_can_be_finished():

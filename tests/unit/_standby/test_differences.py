@@ -14,8 +14,6 @@ OWN = MemberSettings.of(Config(name="n1", enable_v2=False, claim_version="3.7.1"
         ({}, {}, []),
         ({"version": (3, 5, 27)}, {}, []),
         ({"has_auth": True}, {}, []),
-        ({"has_auth": True, "version": (3, 5, 28)}, {}, ["without a login"]),
-        ({"has_auth": True, "version": (3, 4, 41)}, {}, ["without a login", "Patroni"]),
         ({"requires_client_cert": True}, {}, ["--client-cert-auth on n1, n2"]),
         ({"requires_client_cert": False}, {"requires_client_cert": True}, ["ca-file on n2"]),
         ({"uses_jwt": True}, {"uses_jwt": True}, ["--auth-token on n1"]),

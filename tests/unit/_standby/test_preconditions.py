@@ -14,7 +14,7 @@ from vard_http._standby.source import Source
     [
         ("3.6.6", ConnectionResetError, False),
         ("3.5.30", ConnectionResetError, True),
-        ("3.6.6", [(200, b"")], True),
+        ("3.6.6", [(200, b"")] * 3, True),
     ],
 )
 async def test_unlisted_v2_keys_matter_only_where_v2_exists(version, responses, is_refused):
