@@ -79,6 +79,7 @@ async def history(service: Service, request: Request) -> Response:
     "expired", "deletions_start" and "next". With `partial`, it has the first two of these.
 
     "directories" lists the v2 directories that have been deleted since, each with "key" and "ttl".
+    "changed_directories" lists in the same way those that have got a TTL since, or lost theirs.
 
     The status is also 404 if the keys differ between the states that `at` can stand for. With
     `states`, the response is {"first": REVISION, "last": REVISION}, which encloses those states.
@@ -189,6 +190,9 @@ async def _run_query(service: Service, query: HistoryQuery) -> dict[str, Any]:
         result["unknown"] = past.unknown_prefixes
     if past.directories:
         result["directories"] = [{"key": key, "ttl": ttl} for key, ttl in past.directories.items()]
+    if past.directory_ttls:
+        changed = past.directory_ttls.items()
+        result["changed_directories"] = [{"key": key, "ttl": ttl} for key, ttl in changed]
     if query.until and not query.start:
         states = States(query.then, query.until)
         result["changed_at"] = await changes_between(replica, query, states)

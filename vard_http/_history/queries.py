@@ -139,12 +139,14 @@ def _without_hidden_keys(past: Past, query: HistoryQuery) -> Past:
         return past
     omitted = query.omitted_prefix
     unknown = {omitted(prefix) or prefix for prefix in past.unknown_prefixes}
-    unknown.update(filter(None, map(omitted, (*past.keys, *past.expired_keys, *past.directories))))
+    changed = (*past.keys, *past.expired_keys, *past.directories, *past.directory_ttls)
+    unknown.update(filter(None, map(omitted, changed)))
     return past._replace(
         keys={key: old for key, old in past.keys.items() if not omitted(key)},
         expired_keys=tuple(key for key in past.expired_keys if not omitted(key)),
         unknown_prefixes=tuple(sorted(unknown)),
         directories={key: ttl for key, ttl in past.directories.items() if not omitted(key)},
+        directory_ttls={key: ttl for key, ttl in past.directory_ttls.items() if not omitted(key)},
     )
 
 

@@ -39,7 +39,15 @@ async def undo_plan(replica: ServerReplica, api: int, past: Past, key: bytes) ->
         "deletions_start": past.deletions_start,
         "directories": list(plan.directories),
         "directory_ttls": list(plan.directories.values()),
+        "changed_directories": [
+            _directory_to_json(key, ttl, _current_v2_key(replica, key))
+            for key, ttl in plan.directory_ttls.items()
+        ],
     }
+
+
+def _directory_to_json(key: bytes, ttl: int | None, current: CurrentKey) -> dict[str, Any]:
+    return {"key": key, "ttl": ttl, "current_ttl": current.ttl, "revision": current.revision}
 
 
 def _has_keys(replica: ServerReplica, api: int, root: bytes) -> bool:
@@ -49,12 +57,12 @@ def _has_keys(replica: ServerReplica, api: int, root: bytes) -> bool:
 
 
 def _current_v2_key(replica: ServerReplica, key: bytes) -> CurrentKey:
-    node = replica.store.peek(KEYS_PREFIX + key)
-    if node is None:
+    found = replica.store.peek(KEYS_PREFIX + key)
+    if found is None:
         return CurrentKey()
-    if isinstance(node, Directory):
-        return CurrentKey(is_directory=True)
-    return CurrentKey(node.value, node.modified, ttl=seconds_left(replica, node.expires))
+    node = found.node if isinstance(found, Directory) else found
+    ttl = seconds_left(replica, node.expires)
+    return CurrentKey(node.value, node.modified, 0, ttl, isinstance(found, Directory))
 
 
 async def _current_v3_keys(replica: ServerReplica, past: Past) -> dict[bytes, CurrentKey]:

@@ -34,7 +34,11 @@ from vard_http._statemachine.v2.event import DELETE, EXPIRE
 from vard_http._statemachine.v2.snapshot import StoreSnapshot
 from vard_http._statemachine.v2.tree import earliest, find
 from vard_http._statemachine.v2.ttl import remaining_seconds
-from vard_http._statemachine.v2_history import is_recorded
+from vard_http._statemachine.v2_history import (
+    USER_KEYS_PREFIX,
+    changes_directory_expiry,
+    is_recorded,
+)
 from vard_http._undo.moments import States, TimedChange
 from vard_http._undo.plan import OldKey, Past
 
@@ -62,7 +66,7 @@ async def read_v2_past(
     reading = _Reading(query, state)
     async for change in _selected_changes(replica, query):
         reading.add(change)
-    directories = await _deleted_directories(replica, query, state)
+    directories, directory_ttls = await _changed_directories(replica, query, state)
     is_too_old = await read_when_storage_idle(replica, history.age_check)
     # This comes second, because the oldest changes may have been dropped during the first read.
     incomplete_until = await _incomplete_until(replica, query, state.index)
@@ -86,21 +90,44 @@ async def read_v2_past(
         expired_keys=tuple(key for key in sorted(lost) if not key.startswith(unknown)),
         deletions_start=gaps.deletions_start,
         directories=directories,
+        directory_ttls=directory_ttls,
     )
 
 
-async def _deleted_directories(
+async def _changed_directories(
     replica: ServerReplica, query: HistoryQuery, state: StoreSnapshot
-) -> dict[bytes, int | None]:
-    """Returns the directories that existed at the query's index and are gone, with their TTLs."""
-    directories = {}
-    async for change in _selected_changes(replica, query, V2_DIRECTORY):
-        key = change.key.rstrip(b"/")
-        existed = change.since <= (query.then or 0) < change.revision <= state.index
-        if existed and not isinstance(find(state.root, KEYS_PREFIX + key), Directory):
-            ttl = 0 if change.action == EXPIRE else seconds_left(replica, change.expires)
-            directories[key] = ttl
-    return directories
+) -> tuple[dict[bytes, int | None], dict[bytes, int | None]]:
+    """Returns a Past's `directories` and `directory_ttls`."""
+    deleted = {}
+    ttls = {}
+    for key, change in (await _first_directory_changes(replica, query, state)).items():
+        ttl = 0 if change.action == EXPIRE else seconds_left(replica, change.expires)
+        current = find(state.root, KEYS_PREFIX + key)
+        # A deletion records when the directory would have expired with those above it.
+        may_be_inherited = change.action in (DELETE, EXPIRE) and ttl is not None
+        if not isinstance(current, Directory):
+            deleted[key] = ttl
+        elif (ttl is not None) != bool(current.node.expires) and not may_be_inherited:
+            ttls[key] = ttl
+    return deleted, ttls
+
+
+async def _first_directory_changes(
+    replica: ServerReplica, query: HistoryQuery, state: StoreSnapshot
+) -> dict[bytes, Change]:
+    """Returns the first change after the query's index of each directory that existed then."""
+    changes = [change async for change in _selected_changes(replica, query, V2_DIRECTORY)]
+    # The events can reach further back than the table.
+    for event in filter(changes_directory_expiry, state.history):
+        key = event.path.removeprefix(KEYS_PREFIX)
+        if event.prev and event.path.startswith(USER_KEYS_PREFIX) and _selects(query, key):
+            old = (key, event.prev.created, None, event.prev.expires)
+            changes.append(Change(V2_DIRECTORY, event.index, event.now, "", event.action, *old))
+    return {
+        change.key.rstrip(b"/"): change
+        for change in sorted(changes, key=lambda change: -change.revision)
+        if change.since <= (query.then or 0) < change.revision <= state.index
+    }
 
 
 async def v2_changes_between(

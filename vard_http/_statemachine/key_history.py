@@ -19,7 +19,7 @@ from vard_http._undo.plan import KUBERNETES_ROOTS
 V2: Final = 2
 V3: Final = 3
 V2_DIRECTORY: Final = 1
-"""Marks the deletion of a v2 directory.
+"""Marks the deletion of a v2 directory, or an update by which it gets a TTL or loses it.
 
 Its `key` ends with a slash, `since` is the index that created it, and `expires` is 0 without a TTL.
 """

@@ -68,6 +68,14 @@ def is_recorded(event: Event) -> bool:
     return not event.refresh and event.path.startswith(USER_KEYS_PREFIX)
 
 
+def changes_directory_expiry(event: Event) -> bool:
+    """Returns whether an event gives a permanent directory a TTL, or makes one permanent."""
+    node, prev = event.node, event.prev
+    if node is None or prev is None or prev.value is not None:
+        return False
+    return bool(node.expires) != bool(prev.expires)
+
+
 def has_changes_after(index: int, latest: int, events: Iterable[Event]) -> bool:
     """Returns False if a store's last `events`, up to `latest`, show no change after `index`."""
     later = [event for event in events if event.index > index]
@@ -111,7 +119,9 @@ class KeyHistoryApplier:
         index = event.index
         changes = self.changes
         is_user_key = USER_KEYS_PREFIX <= path < _END_OF_USER_PATHS
-        if event.refresh or not is_user_key or not changes.is_enabled:
+        if not is_user_key or not changes.is_enabled:
+            return
+        if event.refresh and not changes_directory_expiry(event):
             return
         if self._last_index is None:
             self._last_index = changes.resume(index)
@@ -134,6 +144,9 @@ class KeyHistoryApplier:
             )
         elif node is not None and node.value is not None:
             changes.add(Change(V2, index, event.now, by, action, path.removeprefix(KEYS_PREFIX)))
+        elif prev is not None and changes_directory_expiry(event):
+            old = (path.removeprefix(KEYS_PREFIX) + b"/", prev.created, None, prev.expires)
+            changes.add(Change(V2_DIRECTORY, index, event.now, by, action, *old))
 
     def resume(self, v2_index: int) -> None:
         """Prepares to record the changes after `v2_index`. It may write to the storage.

@@ -46,6 +46,12 @@ class Past(NamedTuple):
     """If the keys differ within the states that were asked about, they changed at these."""
     revision: int | None = None
     """The revision that a time has turned out to stand for."""
+    directory_ttls: Mapping[bytes, int | None] = MappingProxyType({})
+    """These v2 directories have since got a TTL, or lost theirs. Each has a `ttl` as in OldKey."""
+
+    @property
+    def has_changes(self) -> bool:
+        return bool(self.keys or self.directories or self.directory_ttls)
 
     @property
     def is_complete(self) -> bool:
@@ -75,7 +81,8 @@ def lacks_only_kubernetes(prefix: bytes, past: Past) -> bool:
     `prefix` that is a shorter part of a root counts, because v2 has many spellings for each path.
     """
     roots = KUBERNETES_ROOTS
-    changed = (*past.keys, *past.expired_keys, *(path + b"/" for path in past.directories))
+    directories = (path + b"/" for path in (*past.directories, *past.directory_ttls))
+    changed = (*past.keys, *past.expired_keys, *directories)
     return (
         any(root.strip(b"/")[:-1].startswith(prefix.strip(b"/")) for root in roots)
         and bool(past.unknown_prefixes)
@@ -122,6 +129,12 @@ class UndoPlan(NamedTuple):
     unknown_prefixes: tuple[bytes, ...]
     directories: Mapping[bytes, int | None] = MappingProxyType({})
     """These v2 directories are created after the writes, in this order and with these TTLs."""
+    directory_ttls: Mapping[bytes, int | None] = MappingProxyType({})
+    """These existing v2 directories get these TTLs before the writes, or become permanent."""
+
+    @property
+    def has_work(self) -> bool:
+        return bool(self.writes or self.directories or self.directory_ttls)
 
 
 def plan_undo(
@@ -163,7 +176,13 @@ def plan_undo(
             skipped[key + b"/"] = SkipReason.TTL_ENDED
         else:
             directories[key] = ttl or None
-    return UndoPlan(writes, skipped, past.unknown_prefixes, directories)
+    directory_ttls = {}
+    for key, ttl in sorted(past.directory_ttls.items()):
+        if ttl == 0:
+            skipped[key + b"/"] = SkipReason.TTL_ENDED
+        else:
+            directory_ttls[key] = ttl
+    return UndoPlan(writes, skipped, past.unknown_prefixes, directories, directory_ttls)
 
 
 def _above(key: bytes) -> Iterator[bytes]:

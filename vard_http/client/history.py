@@ -108,10 +108,13 @@ def _read_past(document: Any) -> Past:
         deletions_start=document.get("deletions_start", 0),
         next_key=b64decode(document["next"]) if document.get("next") else None,
         changed_at=tuple(document.get("changed_at", ())),
-        directories={
-            b64decode(entry["key"]): entry["ttl"] for entry in document.get("directories", ())
-        },
+        directories=_read_directories(document.get("directories", ())),
+        directory_ttls=_read_directories(document.get("changed_directories", ())),
     )
+
+
+def _read_directories(entries: Any) -> dict[bytes, int | None]:
+    return {b64decode(entry["key"]): entry["ttl"] for entry in entries}
 
 
 def _read_old_key(entry: Any) -> OldKey:

@@ -326,6 +326,21 @@ def test_a_deleted_v2_directory_has_a_point_in_time_of_its_own(server, page):
     assert value(server, "/top/unrelated") == "new"
 
 
+def test_a_directory_that_has_got_a_ttl_becomes_permanent_again(server, page):
+    put(server, "/top/dir/key", "1")
+    then = Store(server, 2).revision()
+    request_as_root(server, "PUT", "/v2/keys/top/dir?dir=true&prevExist=true&ttl=1000")
+    view = KeysView(page, 2)
+    view.open_directory("/top")
+    view.press("Point in time")
+    view.dialog.get_by_label("Time, index or revision").fill(str(then))
+    press(view.dialog, "Show")
+    expect(view.dialog).to_contain_text("/top/dir  directory  (TTL ")
+    view.submit("Restore everything")
+    assert b'"ttl"' not in request_as_root(server, "GET", "/v2/keys/top/dir").body
+    assert value(server, "/top/dir/key") == "1"
+
+
 @in_both_apis
 def test_a_value_whose_ttl_has_ended_can_be_restored_without_it(server, page, api):
     if api == 2:

@@ -56,6 +56,39 @@ def test_only_the_selected_keys_return_and_watchers_see_that(tmp_path):
         assert 0 < json.loads(get(server, "/v2/keys/app/expiring").body)["node"]["ttl"] <= 1000
 
 
+@pytest.mark.parametrize("source", [pytest.param("backup", marks=pytest.mark.ci), "history"])
+def test_directories_expire_again_as_they_did(source, tmp_path):
+    def has_ttl(name):
+        return "ttl" in json.loads(get(server, f"/v2/keys/{name}").body)["node"]
+
+    def update(name, query):
+        with server.connect() as connection:
+            path = f"/v2/keys/{name}?dir=true&prevExist=true&{query}"
+            assert connection.request("PUT", path, {}).status == 200
+
+    had_ttl = {"got": False, "refreshed": False, "recreated": False, "lost": True, "renewed": True}
+    with start_server("vard") as server:
+        for name in had_ttl:
+            write(server, f"{name}/key", "kept")
+            update(name, "ttl=1000" if had_ttl[name] else "")
+        succeeds(server, "backup", tmp_path / "backup")
+        index = get(server, "/v2/keys/").head.get("X-Etcd-Index")
+        succeeds(server, "rm", "-r", "/recreated")
+        write(server, "recreated/key", "kept")
+        for name in ("got", "recreated", "renewed"):
+            update(name, "ttl=500")
+        update("refreshed", "ttl=500&refresh=true")
+        update("lost", "")
+        for number in range(1000 * (source == "history")):  # The events then forget the updates.
+            write(server, "other", str(number))
+        state = f"--from={tmp_path}/backup" if source == "backup" else f"/@{index}"
+        plan = succeeds(server, "undo", "--v2", state, "--yes").err
+        assert {name: has_ttl(name) for name in had_ttl} == had_ttl
+        assert [name for name in had_ttl if f"/{name}/:" not in plan] == ["renewed"]
+        assert {value_of(server, f"{name}/key") for name in had_ttl} == {"kept"}
+        assert "Nothing to undo" in succeeds(server, "undo", "--v2", state).err
+
+
 def test_a_location_is_read_at_a_revision_or_a_time(tmp_path):
     with start_server("vard", [f"--backup-dir={tmp_path}", "--backup-continuous"]) as server:
         wait_until(lambda: any(tmp_path.glob("*.backup")), "the full backup")

@@ -59,6 +59,11 @@ export async function planUndo(api, key, query) {
     const wanted = { key: name, dir: true, ttl: String(plan.directory_ttls?.[at] ?? 0) };
     writes.push({ key: name, dir: true, now: null, wanted });
   });
+  for (const { key: name, ttl, current_ttl: left, revision } of plan.changed_directories ?? []) {
+    const both = { key: atob(name), dir: true };
+    const now = { ...both, ttl: String(left ?? 0), modifiedIndex: revision };
+    writes.push({ ...both, now, wanted: { ...both, ttl: String(ttl ?? 0) } });
+  }
   const omissions = [
     ...gapsOf(api, plan),
     ...plan.unknown.map((prefix) => describeUnknown(api, atob(prefix))),
@@ -67,13 +72,17 @@ export async function planUndo(api, key, query) {
   return { writes, omissions, hasEnded: plan.skipped.some(({ reason }) => /has ended$/.test(reason)) };
 }
 
-// Throws an Error for the user. Deletions go first, to make room for v2's directories.
+// Throws an Error for the user. The TTLs of v2's directories go first, before they end, and then
+// the deletions, to make room for directories.
 async function applyWrites(api, writes) {
+  const isTtl = ({ dir, now }) => dir && now;
   const deletions = writes.filter(({ wanted }) => !wanted);
-  const puts = writes.filter(({ wanted }) => wanted);
+  const puts = writes.filter((write) => write.wanted && !isTtl(write));
+  const setTtl = ({ now, wanted }) => api.writeDirectory(now, wanted);
   const put = ({ key, now, wanted }) => (now ? api.write(now, wanted) : api.create(key, wanted));
   await requirePermission(api, writes);
   const problem =
+    (await forEachNode(api, writes.filter(isTtl), setTtl)) ??
     (await forEachNode(api, deletions, ({ now }) => api.remove(now))) ??
     (await forEachNode(api, puts, put));
   if (problem) throw new Error(`The undo is incomplete. ${problem}`);

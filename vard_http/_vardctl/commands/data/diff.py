@@ -90,6 +90,9 @@ def diff(
     if past.directories:
         count = pluralize(len(past.directories), "directory", "directories")
         echo_error(f"{count} deleted: {summarize_paths(sorted(past.directories))}")
+    for path, ttl in sorted(past.directory_ttls.items()):
+        change = "has got a TTL" if ttl is None else "has lost its TTL"
+        echo_error(f"{printable_path(path)}/: {change}")
     report_unknown(past.unknown_prefixes)
     report_expired(past)
     if not past.is_complete:
@@ -154,7 +157,7 @@ def read_past(keyspace: Keyspace, key: str, when: str | Moment, scope: Scope = S
     except ApiError, CommandError:
         print_hint(keyspace.history_hint(key, moment).lstrip())
         raise
-    if not (past.keys or past.directories):
+    if not past.has_changes:
         _explain_no_changes(keyspace, key, moment, past)
     if lacks_only_kubernetes(raw(key), past) and not _may_have_kubernetes_keys(keyspace):
         echo_error("Kubernetes' prefixes lack a history (--history-exclude), but they seem unused")

@@ -52,7 +52,7 @@ from vard_http._vardctl.output.formatting import encode_field
 from vard_http._vardctl.output.objects import decodes_by_default, is_kubernetes_object
 from vard_http._vardctl.output.progress import progress_bar
 from vard_http._vardctl.session import V3, Session, pass_session
-from vard_http.client import ClientError, NodeExists, NotDirectory, NotFile, v3
+from vard_http.client import ClientError, KeyNotFound, NodeExists, NotDirectory, NotFile, v3
 from vard_http.client._error_texts import ErrorText
 from vard_http.client._tree import text_of
 from vard_http.client.requests import raw
@@ -147,12 +147,12 @@ def undo(
     if session.options.json:
         write_json({"revision": past.revision, "plan": list(_plan_records(plan))})
     report_expired(past)
-    if past.is_complete and not (plan.writes or plan.skipped or plan.directories):
+    if past.is_complete and not (plan.has_work or plan.skipped):
         echo_error(
             f"Nothing to undo in {keyspace.name}: no key here differs from what it was at {when}"
         )
     _warn_of_deletions(plan, key, scope, when, past.latest_revision)
-    if (plan.writes or plan.directories) and not dry_run:
+    if plan.has_work and not dry_run:
         if session.options.api == V3:
             v3_undo.require_space(session, raw(key), moment, plan.writes, arguments)
             results = v3_undo.write_all(session.v3, plan.writes)
@@ -160,8 +160,10 @@ def undo(
             results = ((write, _try_write(keyspace, write, read_at)) for write in plan.writes)
         if not yes:
             _confirm(plan)
+        # The TTL of a directory may end before the keys are written.
+        failed = _set_directory_ttls(session, plan)
         _apply(plan, results, arguments)
-        _create_directories(session, plan)
+        _report_directories(plan, failed + _create_directories(session, plan))
     if not past.is_complete or SkipReason.DIRECTORY in plan.skipped.values():
         raise command_error(ExitCode.SERVER_ERROR, "not all keys can be restored")
 
@@ -181,7 +183,7 @@ def _plan_from_history(
         if session.options.api == V3:
             await_standby(session, history, raw(key))
         past = read_past(type(keyspace)(history), key, moment, scope)
-    if not (past.keys or past.directories) and keyspace.history_hint(key, moment):
+    if not past.has_changes and keyspace.history_hint(key, moment):
         raise command_error(ExitCode.SERVER_ERROR, "nothing undone: repeat this with --v3")
     if past.revision is not None:
         moment = Moment(past.revision)
@@ -250,6 +252,8 @@ def _print_plan(plan: UndoPlan, when: str, show_secrets: bool, *, shortens: bool
         echo_error(f"... and {len(plan.writes) - len(shown)} more, which --dry-run shows")
     for key in plan.directories:
         echo_error(f"{printable_path(key)}/: returns as a directory without keys")
+    for key, ttl in plan.directory_ttls.items():
+        echo_error(f"{printable_path(key)}/: {_describe_ttl(ttl)}")
     for key, reason in plan.skipped.items():
         echo_error(f"{printable_path(key)}: skipped, because {reason}")
     report_unknown(plan.unknown_prefixes)
@@ -270,6 +274,8 @@ def _plan_records(plan: UndoPlan) -> Iterator[dict[str, str]]:
         yield {"action": action, **encode_field("key", write.key)}
     for key in plan.directories:
         yield {"action": "create", **encode_field("key", key)}
+    for key in plan.directory_ttls:
+        yield {"action": "change", **encode_field("key", key)}
     for key, reason in plan.skipped.items():
         yield {"action": "skip", **encode_field("key", key), "reason": reason}
 
@@ -293,7 +299,11 @@ def _warn_of_deletions(
 def _describe_expiry(write: Write) -> str:
     if write.lease:
         return f"gets its lease {format_lease(write.lease)} back"
-    return f"gets the remaining {write.ttl} s of its TTL" if write.ttl else "is permanent again"
+    return _describe_ttl(write.ttl)
+
+
+def _describe_ttl(ttl: int | None) -> str:
+    return f"gets the remaining {ttl} s of its TTL" if ttl else "is permanent again"
 
 
 def _confirm(plan: UndoPlan) -> None:
@@ -301,8 +311,8 @@ def _confirm(plan: UndoPlan) -> None:
         reason = "cannot prompt for confirmation without a terminal: use --yes or --dry-run"
         raise command_error(ExitCode.BAD_ARGUMENTS, reason)
     count = pluralize(len(plan.writes), "key", "keys")
-    if plan.directories:
-        count += f" and {pluralize(len(plan.directories), 'directory', 'directories')}"
+    if directories := len(plan.directories) + len(plan.directory_ttls):
+        count += f" and {pluralize(directories, 'directory', 'directories')}"
     if not ask(f"Restore {count}?"):
         raise click.Abort
 
@@ -338,8 +348,29 @@ def _apply(
         echo_error(f"{pluralize(len(plan.writes), 'key', 'keys')} restored{skipped}")
 
 
-def _create_directories(session: Session, plan: UndoPlan) -> None:
-    """Creates the v2 directories that no restored key has brought back. Raises CommandError."""
+def _set_directory_ttls(session: Session, plan: UndoPlan) -> int:
+    """Makes existing v2 directories expire as they did. Returns the number of failures."""
+    failed = 0
+    for key, ttl in plan.directory_ttls.items():
+        if not _try_set_directory_ttl(session, text_of(key), ttl):
+            echo_error(f"{printable_path(key)}/: it is gone in the meantime, nothing written")
+            failed += 1
+    return failed
+
+
+def _try_set_directory_ttl(session: Session, key: str, ttl: int | None) -> bool:
+    try:
+        # v2 has no condition for a directory, and the update would empty a key of that name.
+        if not session.client.get(key, quorum=True).node.dir:
+            return False
+        session.client.make_directory(key, ttl=ttl, prev_exist=True)
+    except KeyNotFound, NotDirectory:
+        return False
+    return True
+
+
+def _create_directories(session: Session, plan: UndoPlan) -> int:
+    """Creates the v2 directories that no key has brought back. Returns the number of failures."""
     failed = 0
     for key, ttl in plan.directories.items():
         try:
@@ -347,11 +378,16 @@ def _create_directories(session: Session, plan: UndoPlan) -> None:
         except NodeExists, NotDirectory:
             echo_error(f"{printable_path(key)}/: something else is in its place, nothing written")
             failed += 1
+    return failed
+
+
+def _report_directories(plan: UndoPlan, failed: int) -> None:
+    """Prints how many directories were restored. Raises CommandError if some have `failed`."""
     if failed:
         reason = f"{pluralize(failed, 'directory', 'directories')} not restored"
         raise command_error(ExitCode.SERVER_ERROR, reason)
-    if plan.directories:
-        echo_error(f"{pluralize(len(plan.directories), 'directory', 'directories')} restored")
+    if count := len(plan.directories) + len(plan.directory_ttls):
+        echo_error(f"{pluralize(count, 'directory', 'directories')} restored")
 
 
 def _try_write(keyspace: Keyspace, write: Write, read_at: float) -> ClientError | None:

@@ -133,6 +133,7 @@ def plan_v2(
         raise _no_such_key("v2")
     keys = {path: OldKey() for path, entry in tree.items() if not entry.is_directory}
     directories = {}
+    directory_ttls = {}
     for node in nodes:
         entry = tree.get(node.path)
         # A key whose directory is gone comes back without that, so it needs the TTL itself.
@@ -143,11 +144,13 @@ def plan_v2(
             keys[node.path] = OldKey(node.value, 0, ttl, is_recreated)
         elif entry is None or not entry.is_directory:
             directories[node.path] = ttl
+        elif node.has_own_ttl != (entry.ttl is not None):
+            directory_ttls[node.path] = ttl
     is_directory = root == b"/" or (root in tree and tree[root].is_directory)
     hides_keys = subtree.inexact_reason and is_directory
     unknown = (root.rstrip(b"/") + HIDDEN_NAME_START,) if hides_keys else ()
     present = {path: _current_key(tree.get(path)) for path in keys}
-    past = Past(keys, unknown, directories=directories)
+    past = Past(keys, unknown, directories=directories, directory_ttls=directory_ttls)
     return plan_undo(past, present, (), ignore_leases=ignore_leases), subtree.index
 
 
