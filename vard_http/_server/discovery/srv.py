@@ -8,6 +8,7 @@ from typing import Final
 
 from vard_http._config import Config
 from vard_http._config.urls import address_of, scheme_of
+from vard_http._dial.srv import srv_addresses
 from vard_http._gocompat.host_port import split_host_port
 from vard_http._server.discovery.common import DiscoveryError, Members
 from vard_http._util.logger import Logger
@@ -54,18 +55,13 @@ async def _lookup_srv(name: str, scheme: str, own: Mapping[str, str]) -> dict[st
     `own` maps this member's resolved peer addresses to their schemes. A target that does not
     resolve yet is another member. Raises LookupError if there is no target, or DiscoveryError.
     """
-    import dns.asyncresolver  # imported late: it takes 3 MB, and most members never need it
-
     try:
-        records = await dns.asyncresolver.resolve(name, "SRV", search=True)
-    except (dns.resolver.NXDOMAIN, dns.resolver.NoAnswer) as error:
-        raise LookupError(f"lookup {name}: {error}") from error
-    except dns.exception.DNSException as error:
+        addresses = await asyncio.to_thread(srv_addresses, name)
+    except OSError as error:
         raise DiscoveryError(f"error querying DNS SRV records for {name}: {error}") from error
     urls: dict[str, bool] = {}
     reason = "no such host"
-    for record in sorted(records, key=lambda record: (record.priority, -record.weight)):
-        address = f"{str(record.target).removesuffix('.')}:{record.port}"
+    for address in addresses:
         try:
             expected = own.get(await resolve_address(address))
         except OSError as error:

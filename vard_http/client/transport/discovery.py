@@ -2,6 +2,7 @@
 
 from typing import Final
 
+from vard_http._dial.srv import srv_addresses
 from vard_http.client.errors import ClientError
 
 _SERVICES: Final = (("etcd-client-ssl", "https"), ("etcd-client", "http"))
@@ -18,20 +19,16 @@ def discover_endpoints(domain: str, name: str = "", *, insecure: bool = False) -
     `name` is a suffix of both services. URLs without TLS need `insecure`. Otherwise the caller must
     require a certificate for `domain`, since DNS can return any host. Raises DiscoveryFailed.
     """
-    import dns.exception  # dnspython is slow to import and rarely needed
-    import dns.resolver
-
     suffix = f"-{name}" if name else ""
     urls: list[str] = []
     failures: list[str] = []
     for service, scheme in _SERVICES:
         try:
-            records = list(dns.resolver.resolve(f"_{service}{suffix}._tcp.{domain}", "SRV"))
-        except dns.exception.DNSException as error:
+            addresses = srv_addresses(f"_{service}{suffix}._tcp.{domain}")
+        except (LookupError, OSError) as error:
             failures.append(str(error))
             continue
-        records.sort(key=lambda record: (record.priority, -record.weight))
-        urls += [f"{scheme}://{str(each.target).removesuffix('.')}:{each.port}" for each in records]
+        urls += [f"{scheme}://{address}" for address in addresses]
     if not urls:
         raise DiscoveryFailed(f"dns lookup errors: {' and '.join(failures)}")
     if usable := [url for url in urls if insecure or url.startswith("https://")]:

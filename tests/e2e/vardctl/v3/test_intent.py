@@ -6,6 +6,7 @@ import subprocess
 import sys
 
 import click
+import dns.name
 import dns.resolver
 import pytest
 
@@ -191,6 +192,7 @@ def publish(monkeypatch, request):
         resolver.port = serving.__enter__()
         request.addfinalizer(lambda: serving.__exit__(None, None, None))
         resolver.nameservers = ["127.0.0.1"]
+        resolver.search = [dns.name.from_text("test")]
         monkeypatch.setattr(dns.resolver, "default_resolver", resolver)
 
     return serve
@@ -210,6 +212,11 @@ def test_discovery_has_no_fallback(server, vardctl, client, publish, monkeypatch
     assert "without TLS" in run_vard_http(["backup", f"{tmp_path}/backup"]).err
     flag = f"--endpoints {server.endpoint.client_url}"
     assert vardctl(f"{flag} get --v3 k", ETCDCTL_DISCOVERY_SRV="example.test").out == "v\n"
+
+
+def test_discovery_uses_the_search_domains(server, vardctl, publish):
+    publish("etcd-client", server.port)
+    assert vardctl("--discovery-srv example --insecure-discovery put --v3 k v").status == 0
 
 
 @pytest.mark.parametrize(("name", "status"), [("example.test", 0), ("localhost", 2)])

@@ -6,11 +6,11 @@ from collections.abc import AsyncIterator
 from typing import cast
 from unittest.mock import AsyncMock
 
-import dns.asyncresolver
 import dns.flags
 import dns.message
 import dns.name
 import dns.rcode
+import dns.resolver
 import dns.rrset
 import pytest
 
@@ -55,15 +55,15 @@ def records() -> dict[str, list[str]]:
 @pytest.fixture(autouse=True)
 async def resolver(
     records: dict[str, list[str]], monkeypatch: pytest.MonkeyPatch
-) -> AsyncIterator[dns.asyncresolver.Resolver]:
+) -> AsyncIterator[dns.resolver.Resolver]:
     loop = asyncio.get_running_loop()
     transport, _ = await loop.create_datagram_endpoint(
         lambda: NameServer(records), local_addr=("127.0.0.1", 0)
     )
-    resolver = dns.asyncresolver.Resolver(configure=False)
+    resolver = dns.resolver.Resolver(configure=False)
     resolver.nameservers = ["127.0.0.1"]
     resolver.port = transport.get_extra_info("sockname")[1]
-    monkeypatch.setattr("dns.asyncresolver.default_resolver", resolver)
+    monkeypatch.setattr("dns.resolver.default_resolver", resolver)
     monkeypatch.setattr("vard_http._server.discovery.srv.resolve_address", resolve)
     yield resolver
     transport.close()
@@ -126,7 +126,7 @@ async def test_a_target_without_an_address_is_still_a_founder(
 
 
 async def test_the_search_domains_of_the_resolver_apply(
-    records: dict[str, list[str]], resolver: dns.asyncresolver.Resolver
+    records: dict[str, list[str]], resolver: dns.resolver.Resolver
 ) -> None:
     resolver.search = [dns.name.from_text("cluster.local")]
     records[f"{PLAIN}cluster.local."] = ["0 0 2380 b.example.com."]
@@ -166,7 +166,7 @@ async def test_a_domain_without_records_reports_both_lookups() -> None:
 
 
 async def test_an_unresponsive_name_server_fails_the_lookup(
-    resolver: dns.asyncresolver.Resolver,
+    resolver: dns.resolver.Resolver,
 ) -> None:
     with socket.socket(type=socket.SOCK_DGRAM) as silent:
         silent.bind(("127.0.0.1", 0))
