@@ -43,3 +43,13 @@ def test_the_watch_loop_reads_everything_after_a_gap(server, tmp_path):
         state = next(event for event in events if event["action"] == "get")
         assert [node["value"] for node in state["node"]["nodes"]] == ["1010"]
     guide.request("DELETE", "/shop/?recursive=true")
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("fault", ["kill", "pause"])
+def test_a_script_works_while_its_first_member_is_down(server, tmp_path, fault):
+    with start_server("vard") as first:
+        getattr(first, fault)()
+        urls = f"{first.endpoint.client_url},{server.endpoint.client_url}"
+        guide = ShellGuide(tmp_path, {"ETCDCTL_ENDPOINTS": urls})
+        assert json.loads(guide.request("PUT", "/other?value=v"))["node"]["value"] == "v"
