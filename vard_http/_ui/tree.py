@@ -53,7 +53,8 @@ async def tree(service: Service, request: Request) -> Response:
     truncated, and `bytes` gives their full length.
 
     With `base64`, a key that is no directory is returned as `node`, with its whole value. `quorum`
-    then makes the read linearizable, and `recursive` returns the whole subtree.
+    then makes the read linearizable, and `recursive` returns the whole subtree. With `readable`,
+    that has only what the client may read, instead of being refused.
     """
     key = key_of(request)
     form = Form(b"", request.query)
@@ -70,6 +71,11 @@ async def tree(service: Service, request: Request) -> Response:
         return access
     found = service.v2_api.store.peek(store_path(key))
     if node_format.is_base64 and found is not None and (recursive or isinstance(found, Node)):
+        may_read_all = access.can_see(key, directory=False) and (
+            access.unrestricted or isinstance(found, Node)
+        )
+        if not (may_read_all or (b"readable" in form.values and isinstance(found, Directory))):
+            return service.v2_api.unauthorized()
         return await _subtree(service, request, (key, found), access)
     if not isinstance(found, Directory):
         code = errors.KEY_NOT_FOUND if found is None else errors.NOT_A_DIRECTORY
@@ -109,18 +115,19 @@ async def _subtree(
 
     The name of a hidden node can be a secret, so only a client that may take a backup gets those
     nodes. For others, `complete` is false if any is omitted. `writable` says whether the client may
-    change every node.
+    change every node, and `partial` whether it may read only some of them.
     """
-    key, found = top
-    if not access.can_see(key, directory=False) or (
-        isinstance(found, Directory) and not access.unrestricted
-    ):
-        return service.v2_api.unauthorized()
+    key, _ = top
     entries = [top]
     for path, node in entries:  # The list grows while it is read.
         if isinstance(node, Directory):
             below = path.rstrip(b"/") + b"/"
-            entries += [(below + name, child) for name, child in node.children.items()]
+            entries += [
+                (below + name, child)
+                for name, child in node.children.items()
+                if access.unrestricted
+                or access.can_see(below + name, directory=isinstance(child, Directory))
+            ]
     listed = [entry for entry in entries if b"/_" not in entry[0][len(key.rstrip(b"/")) :]]
     complete = len(listed) == len(entries) or not await require_administrator(
         service.v2_api, request, even_with_auth_off=True
@@ -129,7 +136,7 @@ async def _subtree(
     first, *rest = await _render_entries(entries if complete else listed, access, node_format)
     writable = all(access.can_write(path) for path, _ in entries)
     body = {"node": first, "nodes": rest, "complete": complete, "writable": writable}
-    return uncached_json(body | node_format.marker)
+    return uncached_json(body | {"partial": not access.unrestricted} | node_format.marker)
 
 
 async def _first_names(

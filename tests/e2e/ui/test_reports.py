@@ -8,6 +8,7 @@ import pytest
 from axe_playwright_python.sync_playwright import Axe
 from playwright.sync_api import Browser, Page, expect
 
+from tests.e2e.ui.model import add_users
 from tests.e2e.ui.steps import (
     call_v3,
     contend,
@@ -15,6 +16,7 @@ from tests.e2e.ui.steps import (
     node,
     put_v3,
     records,
+    sign_in,
     tile,
     value_v3,
 )
@@ -103,6 +105,27 @@ def test_storage_shows_what_fills_v2(server: Server, page: Page) -> None:
     expect(tile(page, "Keys")).to_have_text("2")
     records(page, "Largest keys").first.get_by_role("link").click()
     expect(page).to_have_url(re.compile("#keys/shop/cache/big$"))
+
+
+def test_storage_counts_the_v2_keys_that_the_user_may_read(browser: Browser) -> None:
+    with start_server("vard", ["--bcrypt-cost=4"]) as server:
+        with Client(server.endpoint.client_url) as client:
+            for key in ("/ann/a", "/ann/b/c", "/shared/d", "/anna/e", "/bob/_hidden", "/top"):
+                client.set(key, "v")
+        add_users(server)
+        with open_page(browser, server.endpoint.client_url) as page:
+            sign_in(page, "ann")
+            page.get_by_role("tab", name="Storage").click()
+            view = page.locator("#view-storage")
+            view.get_by_role("button", name="v2", exact=True).click()
+            expect(tile(page, "Keys")).to_have_text("3")
+            expect(view.locator(".problem:visible")).to_have_text(
+                "Only the keys that you may read are counted."
+            )
+            page.get_by_role("group", name="Bytes by prefix").get_by_role(
+                "link", name="ann/"
+            ).click()
+            expect(tile(page, "Keys")).to_have_text("2")
 
 
 def test_the_treemap_and_the_tree_lead_to_the_largest_key(page: Page) -> None:

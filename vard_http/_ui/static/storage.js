@@ -181,7 +181,8 @@ class ApiStorage {
     this.picture.hidden = !weightOf(root);
     this.browse.href = this.api.prefixLink(this.api.isV2 ? this.prefix.slice(0, -1) || "/" : this.prefix);
     setText(this.status, `as of ${clock(Date.now())}`);
-    setProblem(this.problem, partial ? "Only the keys that you may read are counted." : omission ?? "");
+    const restriction = partial && "Only the keys that you may read are counted.";
+    setProblem(this.problem, [restriction, omission].filter(Boolean).join(" "));
     this.tiles.set("Keys", integer(root.keys));
     this.tiles.set("Live", bytes(root.bytes));
     this.largest.update(largest, "There are no keys.");

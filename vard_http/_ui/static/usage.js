@@ -33,9 +33,10 @@ function measure(prefix, files, depth, limit) {
   return node;
 }
 
-// Returns { root, largest, omission } for the directory `prefix`, which ends with a slash.
+// Returns { root, largest, omission, partial } for the directory `prefix`, which ends with a slash.
 export async function v2Usage(v2, prefix, { depth, limit, largest }) {
-  const { nodes, omission } = await v2.subtree(prefix.slice(0, -1) || "/");
+  const directory = prefix.slice(0, -1) || "/";
+  const { nodes, omission, partial } = await v2.subtree(directory, { readable: true });
   const files = nodes
     .filter(({ dir }) => !dir)
     .map(({ key, bytes }) => ({ key, bytes: key.length + bytes }))
@@ -46,5 +47,6 @@ export async function v2Usage(v2, prefix, { depth, limit, largest }) {
       .slice(0, largest)
       .map(({ key, bytes }) => ({ key: btoa(key), bytes, old_bytes: 0 })),
     omission,
+    partial,
   };
 }

@@ -182,18 +182,21 @@ export class V2Keys {
 
   // Returns { nodes, omission, writable } for a node and all its descendants, parents first. The
   // list is empty if the node does not exist. `omission` says why it is incomplete, if it is.
-  async subtree(key) {
-    const response = await this.cluster.request(treeUrl(key, "recursive=true&quorum=true"), {
+  // With `readable`, a user who may not read all of it gets the rest, and `partial` is true.
+  async subtree(key, { readable = false } = {}) {
+    const query = `recursive=true&quorum=true${readable ? "&readable=true" : ""}`;
+    const response = await this.cluster.request(treeUrl(key, query), {
       timeout: LONG_READ_TIMEOUT_MS,
       token: this.cluster.token,
     });
-    const { errorCode, node, nodes, complete, writable } = response.value;
+    const { errorCode, node, nodes, complete, writable, partial } = response.value;
     if (errorCode === NOT_FOUND) return { nodes: [] };
     if (!response.ok) throw new Error(reason(response));
     return {
       nodes: [node, ...nodes].map(nodeReader(response)).filter((each) => each.key !== "/"),
       omission: complete ? "" : `${this.show(key)} has hidden keys, which only root may list.`,
       writable,
+      partial,
     };
   }
 
