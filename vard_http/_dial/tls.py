@@ -1,5 +1,6 @@
 """`Tls`, the certificate files that a client uses for https endpoints."""
 
+import contextlib
 import os
 import pathlib
 import ssl
@@ -8,6 +9,7 @@ from typing import Final
 
 from vard_http._dial.tls_context import ClientContext, load_authorities, load_key_pair
 from vard_http._dial.tls_errors import OwnFiles
+from vard_http._util.files import FileVersion, file_version
 
 type Path = str | os.PathLike[str]
 
@@ -19,6 +21,8 @@ class Tls:
     `ca` verifies the servers; with None the system's authorities do. `cert` and `key` identify the
     client. `verify=False` accepts any server, and therefore also a man in the middle. With
     `server_name`, a server's certificate must be valid for that name instead of the URL's host.
+
+    A client uses renewed files for its next connection.
     """
 
     ca: Path | None = None
@@ -45,6 +49,32 @@ class Tls:
             context.check_hostname = False
             context.verify_mode = ssl.CERT_NONE
         return context
+
+
+class CurrentContext:
+    """Provides the context of a `Tls`, and loads its files again when they have changed.
+
+    Raises like `Tls.context` if the first files are unusable. Later ones may be half written, so
+    the previous context then stays in use until they change again.
+    """
+
+    def __init__(self, tls: Tls) -> None:
+        self._tls = tls
+        self._versions = self._read_versions()
+        self._context = tls.context()
+
+    def __call__(self) -> ssl.SSLContext:
+        versions = self._read_versions()
+        # A pipe can be read only once, and a second attempt might block.
+        if versions != self._versions and all(map(os.path.isfile, versions)):
+            with contextlib.suppress(OSError):
+                self._context = self._tls.context()
+            self._versions = versions
+        return self._context
+
+    def _read_versions(self) -> dict[Path, FileVersion]:
+        paths = (self._tls.ca, self._tls.cert, self._tls.key)
+        return {path: file_version(path) for path in paths if path is not None}
 
 
 SYSTEM_TLS: Final = Tls()

@@ -14,11 +14,12 @@ _SHOWN_NAMES: Final = ("CN", "O", "OU")
 
 
 class Validity(NamedTuple):
-    """Holds the period in which a certificate is valid. `subject` is safe to print."""
+    """Holds the period in which a certificate is valid. Its names are safe to print."""
 
     subject: str
     not_before: datetime
     not_after: datetime
+    common_name: str = ""
 
     def remaining_seconds(self) -> float:
         return (self.not_after - clocks.now(UTC)).total_seconds()
@@ -49,6 +50,13 @@ def first_to_expire(content: bytes, *, is_bundle: bool = False) -> Validity | No
     return min(found, key=lambda each: each.not_after, default=None)
 
 
+def common_name_in(content: bytes) -> str:
+    """Returns the common name in the first certificate of a PEM file, safe to print, or ""."""
+    block = next(pem.parse_blocks(pem.certificates(content).encode()), None)
+    validity = block and _parse(block.der)
+    return validity.common_name if validity else ""
+
+
 def _parse(der: bytes) -> Validity | None:
     """Returns None for a certificate that `cryptography` rejects, although OpenSSL may not."""
     from cryptography import x509  # Imported late: it takes 8 MB, and is needed only with TLS.
@@ -62,4 +70,4 @@ def _parse(der: bytes) -> Validity | None:
             return None
     subject = ",".join(f"{name}={value!s}" for name, value in attributes if name in _SHOWN_NAMES)
     period = certificate.not_valid_before_utc, certificate.not_valid_after_utc
-    return Validity(escape_name(subject), *period)
+    return Validity(escape_name(subject), *period, escape_name(str(dict(attributes).get("CN", ""))))

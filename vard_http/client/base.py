@@ -7,7 +7,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 from typing import Any, Self, TypedDict, Unpack
 
-from vard_http._dial.tls import Tls
+from vard_http._dial.tls import CurrentContext, Tls
 from vard_http._util.invisible import clean_variables
 from vard_http.client import cluster, requests
 from vard_http.client.key_api import KeyApi
@@ -78,9 +78,9 @@ class BaseClient(ClientResource):
         """
         self._endpoints = Endpoints(endpoints, tls=tls is not None and unix_socket is None)
         self._guard = ClusterGuard(self._endpoints)
-        context = tls.context() if isinstance(tls, Tls) else tls
         self._connections = Connections(
-            context,
+            None if tls is None else _context_source(tls),
+            username,
             _basic_auth_header(username, password),
             timeout,
             connect_timeout,
@@ -240,6 +240,10 @@ class AsyncBaseClient(Asynchronous, BaseClient):
     async def call[T](self, call: Call[T], timeout: float | None = None) -> T:
         """Sends a call and returns its result. `timeout` is in seconds for each endpoint."""
         return await self._call(_with_timeout(call, timeout))
+
+
+def _context_source(tls: Tls | ssl.SSLContext) -> Callable[[], ssl.SSLContext]:
+    return CurrentContext(tls) if isinstance(tls, Tls) else lambda: tls
 
 
 def _etcdctl_variable(*names: str) -> str | None:

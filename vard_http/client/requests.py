@@ -120,15 +120,18 @@ def key_path(key: str) -> str:
     return "/v2/keys" + quote(path, safe=_PATH_SAFE, errors="surrogateescape")
 
 
-def without_trailing_slash(request: Request) -> Request | None:
-    """Returns the request for `/v2/keys/shop` if this is for `/v2/keys/shop/`, and else None.
+def with_other_spelling(request: Request) -> Request | None:
+    """Returns the request for `/v2/keys/shop` if this is for `/v2/keys/shop/`, or the reverse.
 
-    Both name the same directory, but a permission may allow only one of them.
+    Both name the same directory, but a permission may allow only one of them. Only a read gets a
+    slash, so that the permission `/shop/*` does not replace or delete `/shop` unasked.
     """
     path, mark, query = request.target.partition("?")
-    if request.verbatim or not re.fullmatch("/v2/keys/.+/", path):
+    if request.verbatim or not re.fullmatch("/v2/keys/.+", path):
         return None
-    return replace(request, target=path[:-1] + mark + query)
+    if path.endswith("/"):
+        return replace(request, target=path[:-1] + mark + query)
+    return replace(request, target=f"{path}/{mark}{query}") if request.method == "GET" else None
 
 
 def encode(parameters: Parameters) -> str:

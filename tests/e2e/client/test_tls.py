@@ -1,5 +1,6 @@
 """The client's TLS options against a server that requires client certificates."""
 
+import shutil
 import ssl
 from collections.abc import Iterator
 from pathlib import Path
@@ -69,3 +70,20 @@ def test_invalid_tls_files_are_rejected(tmp_path: Path, authority: Authority) ->
     (tmp_path / "empty").write_text("")
     with pytest.raises(ssl.SSLError):
         Tls(ca=tmp_path / "empty").context()
+
+
+def test_a_client_uses_its_renewed_certificate(authority, secure, client_kind, tmp_path):
+    old, new = authority.issue("old", expired=True), authority.issue("new")
+    cert, key = shutil.copy(old.cert_file, tmp_path), shutil.copy(old.key_file, tmp_path)
+    tls = Tls(authority.ca_file, cert, key)
+    with open_client(client_kind, f"https://127.0.0.1:{secure.tls_port}", tls=tls) as client:
+        for source, target in ((new.cert_file, cert), (new.key_file, key)):
+            # While only one of the files is new, the old pair stays in use.
+            with pytest.raises(ClusterUnavailable):
+                client.get("/")
+            shutil.copy(source, target)
+        assert client.get("/").node.dir
+        Path(key).write_text("half written")
+        with client.watch("k") as watch:  # It holds a connection, so the write needs a new one.
+            client.set("k", "renewed")
+            assert next(watch).node.value == "renewed"

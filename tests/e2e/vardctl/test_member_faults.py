@@ -169,6 +169,25 @@ def test_a_watch_fails_like_etcdctls_when_no_member_is_left():
     assert "no endpoint responded" in message
 
 
+@pytest.mark.ci
+def test_endless_watches_outlast_an_outage():
+    impatient = ("--total-timeout", "1s", "--timeout", "1s")
+    with (
+        start_server("vard") as server,
+        vardctl(server, *impatient, "watch", "-f", "k") as watch,
+        vardctl(
+            server, *impatient, "exec-watch", "k", "--", "printenv", "ETCD_WATCH_VALUE"
+        ) as child,
+        vardctl(server, "--total-timeout", "2s", "watch", "k") as more_patient,
+    ):
+        wait_for_watchers(server, 3)
+        server.kill()
+        assert more_patient.end()[0] == 4
+        server.start()
+        run(server, "set", "k", "after")
+        assert (watch.line(), child.line()) == ("after", "after")
+
+
 def test_commands_succeed_while_the_first_endpoint_is_paused(cluster, follower, client, tmp_path):
     follower.pause()
     environment = {"ETCDCTL_ENDPOINTS": ",".join([follower.endpoint.client_url, *client.endpoints])}

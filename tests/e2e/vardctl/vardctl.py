@@ -14,6 +14,7 @@ _NO_RESPONSE = re.compile(r"unavailable or misconfigured|dial tcp|no endpoint re
 _DIAGNOSTICS = re.compile(r"stty: |cURL Command: |start to sync|got endpoints|Cluster-Endpoints")
 _QUORUM_WARNING = re.compile(r"Warning: with this voter|\tvardctl member add --learner")
 _OTHER_API_NOTE = re.compile(r"Note: (this changed only v2|other permissions cover|the role )")
+_DENIAL = re.compile(r"(the user .*|a client without a user) may not (read|write) /")
 _UNIT_HINT = re.compile(r'; it has no unit: did you mean ".*"\?')
 _VERSION = re.compile(r"\w+ctl version: [\w.]+")
 
@@ -41,7 +42,7 @@ def comparable(outcome: Outcome) -> Outcome:
     vardctl has its own help pages, version, --debug output and messages for unreachable members. It
     also does not run stty to disable echo, so it never prints stty's errors. Only vardctl warns
     of a voter that costs the quorum, and of access that remains, and suggests a missing unit. It
-    escapes the line breaks of a value in an error.
+    escapes the line breaks of a value in an error, and names the right that a user lacks.
     """
     stdout = [_VERSION.sub("<version>", line) for line in outcome.stdout]
     help_start = next((at for at, line in enumerate(stdout) if _HELP.match(line)), None)
@@ -51,6 +52,7 @@ def comparable(outcome: Outcome) -> Outcome:
     stderr = [_UNIT_HINT.sub("", line) for line in outcome.stderr if not _DIAGNOSTICS.match(line)]
     stderr = [line for line in stderr if not _QUORUM_WARNING.match(line)]
     stderr = [line for line in stderr if not _OTHER_API_NOTE.match(line)]
+    stderr = [line for line in stderr if not _DENIAL.match(line)]
     stderr = "".join(stderr).replace("\\x0a", "\n").splitlines(keepends=True)
     if any(map(_NO_RESPONSE.search, stderr)):
         stderr = ["<no response>"]

@@ -6,7 +6,6 @@ followers, and would go on sending every write to one whose certificate is revok
 """
 
 import asyncio
-import os
 from functools import lru_cache
 from typing import Final
 
@@ -20,15 +19,13 @@ from vard_http._gocompat.govalues import quote
 from vard_http._listener.tls import contexts, same_subject
 from vard_http._listener.tls.contexts import Context, HandshakeFailed, TlsError, read_file
 from vard_http._listener.tls.expiry import ExpiryLog, read_validities
+from vard_http._util.files import FileVersion, file_version
 from vard_http._util.logger import Logger
 
 log = Logger("tls")
 
 EXPIRY_CHECK_SECONDS: Final = 10.0
 REVOCATION_CHECK_SECONDS: Final = 1.0
-
-FileVersion = tuple[int, int, int, int] | None
-"""A FileVersion is a file's inode, size, mtime and ctime, or None if the file is missing."""
 
 
 class TlsContexts:
@@ -245,12 +242,3 @@ def presented_serials(session: Session) -> list[int]:
 
     chain = session.get_unverified_chain()
     return [x509.load_der_x509_certificate(der).serial_number for der in chain]
-
-
-def file_version(path: str) -> FileVersion:
-    """Returns a value that changes when the file is written or replaced (None if missing)."""
-    try:
-        status = os.stat(path)
-    except OSError:
-        return None
-    return status.st_ino, status.st_size, status.st_mtime_ns, status.st_ctime_ns

@@ -177,8 +177,13 @@ class Keyspace(ABC):
         """
 
     @abstractmethod
-    def watch(self, key: str, scope: Scope, after_index: int) -> Iterator[KeyEvent]:
-        """Yields the events after `after_index`. An index of 0 means from now on."""
+    def watch(
+        self, key: str, scope: Scope, after_index: int, *, forever: bool
+    ) -> Iterator[KeyEvent]:
+        """Yields the events after `after_index`. An index of 0 means from now on.
+
+        With `forever`, a watch that has started outlasts any outage. In v3 it always does.
+        """
 
     @abstractmethod
     def read(self, key: str) -> KeyState:

@@ -6,7 +6,6 @@ taken from a member's backup if possible, and from a listing only as a fallback.
 
 import time
 from collections.abc import Iterable
-from contextlib import suppress
 from email.utils import parsedate_to_datetime
 from http import HTTPStatus
 from typing import Final, Literal
@@ -16,15 +15,13 @@ import msgspec
 
 from vard_http._backup import TransferError, subtree
 from vard_http._util.units import NANOSECONDS_PER_SECOND
-from vard_http.client import ApiError, Client, InvalidAnswer, Response, Unauthorized
+from vard_http.client import ApiError, Client, InvalidAnswer, Response
 from vard_http.client._tree import (
     Tree,
     TreeEntry,
     parents,
-    read_hidden,
     read_listing,
     text_of,
-    tree_of,
 )
 from vard_http.client.requests import Call, Request
 
@@ -68,7 +65,7 @@ def read_subtree(
     Raises KeyNotFound, NotDirectory, ApiError (only for `backup`) and the client's other errors.
     """
     if source == "listing":
-        return Subtree(*_read_listing(client, key, hidden), "a listing was requested")
+        return Subtree(*read_listing(client, key, hidden), "a listing was requested")
     target = f"/vard/backup?v2-subtree={quote(key)}"
     request = Request("GET", target, repeatable=True, hold=_BACKUP_TIMEOUT_SECONDS)
     response = client.call(Call(request, lambda response: response, final=True))
@@ -80,15 +77,7 @@ def read_subtree(
     )
     if source == "backup":
         raise ApiError(response.status, reason)
-    return Subtree(*_read_listing(client, key, hidden), reason)
-
-
-def _read_listing(client: Client, key: bytes, hidden: Iterable[bytes]) -> tuple[Tree, int]:
-    with suppress(Unauthorized):
-        return read_listing(client, key, hidden)
-    # The permission /shop/* allows a read of /shop/, but not of /shop.
-    result = client.get(f"{text_of(key)}/", recursive=True)
-    return tree_of(result.node) | read_hidden(client, hidden), result.etcd_index
+    return Subtree(*read_listing(client, key, hidden), reason)
 
 
 def _read_backup(client: Client, key: bytes, response: Response) -> Subtree:

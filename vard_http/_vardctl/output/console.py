@@ -101,7 +101,7 @@ def explain(error: ClientError) -> str:
         reason += ": v3 has authentication enabled, so give --user NAME"
     elif is_v2_disabled(error):
         reason += ": if the members run with --enable-v2=false, use --v3"
-    return reason
+    return "\n".join((reason, *getattr(error, "__notes__", ())))
 
 
 def echo(text: str = "", *, end: str = "\n", err: bool = False) -> None:

@@ -13,11 +13,14 @@ from urllib.parse import urlsplit
 from vard_http._dial import http
 from vard_http._dial.errors import describe_error
 from vard_http._dial.reloading_context import ReloadingContext
-from vard_http._dial.tls import SYSTEM_TLS
+from vard_http._dial.tls import SYSTEM_TLS, CurrentContext
+from vard_http._dial.tls_context import ClientContext
 from vard_http._util.futures import shielded
+from vard_http.client.errors import Unauthorized
 from vard_http.client.model import Response, error_from_response
 from vard_http.client.requests import Request
 from vard_http.client.transport._cluster_guard import ClusterGuard
+from vard_http.client.transport.denials import describe_denial
 from vard_http.client.transport.exchange import (
     Abandon,
     Attempt,
@@ -98,7 +101,8 @@ class IncomingResponse:
 class Connections:
     """A client's connection pool. Its sockets belong to the running event loop."""
 
-    context: ssl.SSLContext | None
+    get_context: Callable[[], ssl.SSLContext] | None
+    username: str | None
     authorization: str | None
     timeout: float
     connect_timeout: float
@@ -123,6 +127,12 @@ class Connections:
     def opened(self) -> int:
         """Counts the new connections. While it stays the same, so do the servers' processes."""
         return self._http.opened + (self._transcoder.opened if self._transcoder else 0)
+
+    def describe_denial(self, request: Request) -> str:
+        """Names this client's user, and the key and the right that a v2 request has lacked."""
+        context = self.get_context and self.get_context()
+        certificate = context.files.certificate if isinstance(context, ClientContext) else b""
+        return describe_denial(request, self.username, certificate)
 
     def timeout_for(self, attempt: Attempt) -> float:
         """Returns the attempt's own timeout in seconds, or else the client's."""
@@ -201,8 +211,7 @@ class Connections:
         return self._transcoder
 
     def _tls_context(self) -> ssl.SSLContext:
-        context = self.context or SYSTEM_TLS.context()
-        return ReloadingContext(lambda: context)
+        return ReloadingContext(self.get_context or CurrentContext(SYSTEM_TLS))
 
     def _record_reachability(self, endpoint: str, reachable: bool) -> None:
         was_reachable = self._reachable.get(endpoint, False)
@@ -222,6 +231,8 @@ class Executor:
         self._long_poll: IncomingResponse | None = None
         self._streamed = False
         self._secondary: Executor | None = None
+        self._denied: Request | None = None
+        """Is the first of the latest requests that were all denied. The others are its retries."""
 
     async def perform(self, step: Step) -> Outcome:
         """Sends a request, waits on the open long poll, or sleeps, and returns the outcome."""
@@ -247,6 +258,11 @@ class Executor:
         with closing(Executor(self._connections, adjust or self._adjust)) as executor:
             return await run_operation(operation, executor)
 
+    def explain(self, error: Unauthorized) -> None:
+        """Adds a note to an error that one of this executor's requests has caused."""
+        if self._denied is not None and not hasattr(error, "__notes__"):
+            error.add_note(self._connections.describe_denial(self._denied))
+
     def close(self) -> None:
         """Abandons the open long polls, if there are any."""
         self._abandon_long_poll()
@@ -262,6 +278,8 @@ class Executor:
         incoming = await self._connections.send(attempt)
         if isinstance(incoming, Failure):
             return incoming
+        is_denied = incoming.status == HTTPStatus.UNAUTHORIZED
+        self._denied = (self._denied or attempt.request) if is_denied else None
         hold = attempt.request.hold
         if hold is not None and incoming.status == HTTPStatus.OK:
             self._abandon_long_poll()  # this long poll replaces the previous one
@@ -310,6 +328,9 @@ async def run_operation[T](
     except StopIteration as end:
         result: T = end.value
         return result
+    except Unauthorized as error:
+        executor.explain(error)
+        raise
 
 
 async def _clean_up[T](operation: Operation[T], executor: Executor, step: Step) -> T:

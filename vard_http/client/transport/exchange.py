@@ -23,7 +23,7 @@ from vard_http.client.errors import (
     QuorumReadFailed,
 )
 from vard_http.client.model import Response, error_from_response
-from vard_http.client.requests import Call, Request, without_trailing_slash
+from vard_http.client.requests import Call, Request, with_other_spelling
 from vard_http.client.transport.endpoints import Endpoints
 
 
@@ -231,13 +231,15 @@ def send_with_redirects(
 ) -> Operation[Response | Failure | Open]:
     """Makes an attempt, follows its redirects, and returns the last outcome.
 
-    A request for a v2 directory that is denied is repeated without its trailing slash.
+    A request for a v2 key that is denied is repeated once, with or without a trailing slash.
     """
+    is_respelled = False
     for _ in range(_MAX_REDIRECTS):
         outcome = yield attempt
         assert outcome is not None
         is_denied = isinstance(outcome, Response) and outcome.status == HTTPStatus.UNAUTHORIZED
-        if is_denied and (request := without_trailing_slash(attempt.request)):
+        if is_denied and not is_respelled and (request := with_other_spelling(attempt.request)):
+            is_respelled = True
             attempt = replace(attempt, request=request)
             continue
         if isinstance(outcome, Open) or decide(outcome, repeatable=True) is not Decision.FOLLOW:

@@ -181,7 +181,9 @@ class V2Keyspace(Keyspace):
                 f" because {subtree.inexact_reason}"
             )
 
-    def watch(self, key: str, scope: Scope, after_index: int) -> Iterator[KeyEvent]:
+    def watch(
+        self, key: str, scope: Scope, after_index: int, *, forever: bool
+    ) -> Iterator[KeyEvent]:
         recursive = _is_recursive(scope)
         if (hint := self.miss_hint(key)) and self._has_nothing_at(key):
             echo_error(f"There are no keys here in v2{hint}")
@@ -191,6 +193,7 @@ class V2Keyspace(Keyspace):
                 self.path_for(key),
                 recursive=recursive,
                 after_index=after_index,
+                forever=forever,
             )
 
     def _has_nothing_at(self, key: str) -> bool:
@@ -247,12 +250,13 @@ class V2Keyspace(Keyspace):
 
     def _exchange(self, call: Call[Result]) -> Response:
         """Returns the raw response, whose JSON is needed to print the same fields as etcdctl."""
-        unparsed = Call(
-            call.request, lambda response: response, optional_quorum=call.optional_quorum
-        )
-        response = self._session.cluster.call(unparsed)
-        raise_for_status(response)
-        return response
+
+        def checked(response: Response) -> Response:
+            raise_for_status(response)
+            return response
+
+        unparsed = Call(call.request, checked, optional_quorum=call.optional_quorum)
+        return self._session.cluster.call(unparsed)
 
     def send(self, key: str, call: Call[Result]) -> KeyEvent:
         """Sends a request about `key` and returns the event. Raises CommandError."""

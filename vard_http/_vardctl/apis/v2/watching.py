@@ -35,11 +35,11 @@ _REPLAY_POLL_SECONDS: Final = 0.5
 
 
 def watch_events(
-    session: Session, key: str, *, recursive: bool, after_index: int
+    session: Session, key: str, *, recursive: bool, after_index: int, forever: bool
 ) -> Iterator[KeyEvent]:
     """Yields each change after `after_index`, or from now on if that is 0. Raises ClientError."""
     client = session.cluster
-    watcher = _CommandWatcher(session, key, recursive, after_index)
+    watcher = _CommandWatcher(session, key, recursive, after_index, forever)
     with Watch(watcher, client._connections) as events:
         for _ in events:
             # The JSON has what a Result lacks, such as the nanoseconds of an expiration.
@@ -47,15 +47,18 @@ def watch_events(
 
 
 class _CommandWatcher(Watcher):
-    """Yields events but no Resync, and raises when no member responds any more.
+    """Yields events but no Resync. Unless `forever`, it raises when no member responds any more.
 
     The server keeps only 1,000 events, so a new connection finds a gap whenever the keys were
     quiet. The watch continues if they are as it last saw them, and otherwise it raises.
     """
 
-    def __init__(self, session: Session, key: str, recursive: bool, after_index: int) -> None:
+    def __init__(
+        self, session: Session, key: str, recursive: bool, after_index: int, forever: bool
+    ) -> None:
         super().__init__(session.cluster._endpoints, key, recursive=recursive)
         self._options = session.options
+        self._forever = forever
         self._given_index = after_index
         """No event up to this index is yielded. It becomes 0 once the watch has passed it."""
         self._values: dict[str, str] | None = None
@@ -86,7 +89,7 @@ class _CommandWatcher(Watcher):
             return item if self.after > self._given_index else None
         if self._open and self._open.head.number("x-etcd-index") >= self._replay_end:
             self._replay_end = 0
-        if self._failovers >= len(self._endpoints.urls):
+        if not self._forever and self._failovers >= len(self._endpoints.urls):
             deadline = now() + self._options.total_timeout
             if (yield from retry_while_unavailable(self._read_local_index, deadline)) is None:
                 yield from self._read_local_index()  # This last attempt raises the reasons.

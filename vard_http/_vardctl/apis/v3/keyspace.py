@@ -184,7 +184,9 @@ class V3Keyspace(Keyspace):
         if not found:
             raise self._not_found(key, snapshot.revision)
 
-    def watch(self, key: str, scope: Scope, after_index: int) -> Iterator[KeyEvent]:
+    def watch(
+        self, key: str, scope: Scope, after_index: int, *, forever: bool
+    ) -> Iterator[KeyEvent]:
         root = _single_key(key) if scope is Scope.KEY else raw(key)
         watched, start = self._watched_prefix(root, scope)
         revision = (after_index if after_index > 0 else start) + 1

@@ -82,7 +82,7 @@ def watch(
     interactive = sys.stdout.isatty() and session.options.output == "simple"
     start_index = None
     with interruptible():
-        for event in keyspace.watch(key, scope, after_index):
+        for event in keyspace.watch(key, scope, after_index, forever=forever):
             if start_index is None:
                 start_index = event.index
             if interactive:
@@ -143,7 +143,7 @@ def exec_watch(
     scope = scope_of(recursive=recursive, prefix=prefix)
     running: list[subprocess.Popen[bytes]] = []
     with interruptible():
-        for event in keyspace.watch(key, scope, after_index):
+        for event in keyspace.watch(key, scope, after_index, forever=True):
             node = event.node
             name = one_line(node.get("key", ""))
             if node.get("dir"):
