@@ -3,7 +3,6 @@
 import random
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, suppress
-from functools import partial
 from json import JSONDecodeError
 from typing import NamedTuple
 
@@ -85,25 +84,15 @@ def assert_alive(servers):
 
 
 def write_all(case, servers, numbers, deletions):
-    """Repeats each write until it succeeds. Fails if none at all succeeds for a long time.
-
-    Overload rejects writes by chance, so a deadline for each would measure the machine's speed.
-    """
-    written = set()
-
     def write(number):
         is_deletion = random.Random(number).random() < deletions
         value = None if is_deletion else str(number).ljust(case.value_bytes, "v")
 
-        def has_progressed(count):
+        def succeeds():
             assert_alive(servers)
-            if send(case, servers[number % len(servers)], number, value):
-                written.add(number)
-            return len(written) > count
+            return send(case, servers[number % len(servers)], number, value)
 
-        while number not in written:
-            progress = partial(has_progressed, len(written))
-            wait_until(progress, "any write succeeds", CATCH_UP_SECONDS, interval=RETRY_SECONDS)
+        wait_until(succeeds, "a write", CATCH_UP_SECONDS, interval=RETRY_SECONDS)
 
     with ThreadPoolExecutor(case.clients) as pool:
         list(pool.map(write, numbers))

@@ -4,7 +4,7 @@ An entry that members cannot apply would stop all of them, so the check has to c
 """
 
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 
 import msgspec
 
@@ -27,6 +27,7 @@ from vard_http.raft import (
     decode_change,
     encode_change,
 )
+from vard_http.raft.log import data_bytes
 
 log = Logger("node")
 
@@ -80,25 +81,49 @@ class Admission:
             log.warning("dropped an invalid proposal from a peer", peer=f"{source:x}")
             message = Propose(tuple(proposals))
         raft = self._raft
-        if raft.accepts_proposals and not (raft.state.is_leader and self._leadership.is_log_full):
+        must_wait = raft.state.is_leader and (self._leadership.is_log_full or self.forwarded)
+        if raft.accepts_proposals and not must_wait:
             self._step(source, message)
         else:
             self.forwarded.append((now, message))
 
-    def flush(self, now: float) -> None:
-        """Passes the queued proposals and changes to the Raft core if the leader is reachable."""
+    def flush(self, now: float, log_room_bytes: float) -> None:
+        """Passes the queued proposals and changes to the Raft core if the leader is reachable.
+
+        A leader appends about `log_room_bytes` of the proposals at most.
+        """
+        self._drop_expired(now)
         forwarded = self.forwarded
-        while forwarded and now - forwarded[0][0] > self._hold_seconds:
-            forwarded.popleft()
         reachable = self._leadership.leader_reachable
         while forwarded and reachable and not self._raft.state.is_backlogged:
             _, message = forwarded.popleft()
             self._step(self._me, message)
+            log_room_bytes -= data_bytes(message.proposals)
+            if log_room_bytes <= 0 and self._raft.is_leader:
+                break
         if self.changes:
             if reachable:
                 self._raft.propose(self._filter_admissible(self.changes))
             # Reconfiguration validates and proposes a dropped change again.
             self.changes = []
+
+    def waiting(self, now: float) -> list[Proposal]:
+        """Returns the forwarded proposals that wait."""
+        self._drop_expired(now)
+        return [proposal for _, message in self.forwarded for proposal in message.proposals]
+
+    def remove(self, appended: Iterable[Proposal]) -> None:
+        """Takes proposals out of the queue that the caller has passed to the Raft core."""
+        gone = {id(proposal) for proposal in appended}
+        self.forwarded = deque(
+            (arrived_at, Propose(rest))
+            for arrived_at, message in self.forwarded
+            if (rest := tuple(each for each in message.proposals if id(each) not in gone))
+        )
+
+    def _drop_expired(self, now: float) -> None:
+        while self.forwarded and now - self.forwarded[0][0] > self._hold_seconds:
+            self.forwarded.popleft()
 
     def _step(self, source: int, message: Propose) -> None:
         """Filters only now: this member may have been elected while it held the message."""

@@ -36,6 +36,7 @@ from vard_http._replica.cycle.pauses import Pauses
 from vard_http._replica.cycle.ready import finish_ready, process_ready
 from vard_http._replica.cycle.ready_handler import ReplicaReadyHandler
 from vard_http._replica.disk.disk import Disk
+from vard_http._replica.requests.small_writes import SMALL_WRITES_BYTES, choose_small_writes
 from vard_http._replica.requests.waiting import (
     TIMEOUT_CHECK_INTERVAL_SECONDS,
     WaitingRequests,
@@ -50,6 +51,7 @@ from vard_http.raft import (
     Propose,
     Ready,
 )
+from vard_http.raft.log import data_bytes
 from vard_http.raft.messages import RequestVote
 
 READ_RETRY_SECONDS: Final = 0.5
@@ -119,6 +121,10 @@ class RaftLoop:
         self._congestion_checked_at = self._cycle_started
         self._received_bytes = 0
         """All peers had sent this many bytes at that check."""
+        self._lacked_log_room = False
+        """True if the last proposals that were stepped had to wait for the snapshot."""
+        self._small_writes_room = SMALL_WRITES_BYTES
+        """Small writes may add this much to a full log before its next sync ends."""
         self._has_yielded = False
         """True while a leader's first cycle after a long gap waits for the sockets to be read."""
 
@@ -184,6 +190,7 @@ class RaftLoop:
                 pauses.check_leader()
             if written is not None:
                 finish_ready(self._raft, written, self._handler)
+                self._small_writes_room = SMALL_WRITES_BYTES
             self._step_inputs(now)
             if written is not None:
                 log = self._raft.state.log
@@ -232,7 +239,7 @@ class RaftLoop:
         inbox = self._inbox
         self._inbox = []
         # A follower that catches up receives entries much faster than it applies them.
-        is_full = self._snapshotter.is_log_full or (
+        is_full = self._snapshotter.is_log_overfull or (
             bool(self._handler.unapplied) and self._handler.is_backlog_full
         )
         for source, message in inbox:
@@ -243,28 +250,40 @@ class RaftLoop:
                 self._traffic.record_received(source, message, received_bytes, now)
             elif type(message) is AppendEntriesReply:
                 self._traffic.record_reply(source, message, now)
-            elif type(message) is InstallSnapshot and self._snapshotter.is_log_full:
+            elif type(message) is InstallSnapshot and self._snapshotter.log_room_bytes <= 0:
                 continue
             self._raft.step(source, message)
 
     def _step_proposals(self, now: float) -> None:
         self._scheduler.holds_proposals = False
         leadership = self._leadership
-        leadership.is_log_full = (
-            leadership.cannot_commit
-            or leadership.is_suspended
-            or self._raft.state.is_backlogged
-            or self._snapshotter.is_log_full
-        )
+        state = self._raft.state
+        is_held = leadership.cannot_commit or leadership.is_suspended or state.is_backlogged
+        room = self._snapshotter.log_room_bytes
+        leadership.is_log_full = is_held or room <= 0
         admission = self._admission
         if self._forwarded:
             for source, message in self._forwarded:
                 admission.receive(source, message, now)
                 self._transport.first_recipient = source
             self._forwarded = []
-        self._proposals.flush()
+        if (room <= 0 or self._lacked_log_room) and state.is_leader and not is_held:
+            self._append_small_writes(now)
+        self._lacked_log_room = room <= 0
+        self._proposals.flush(room)
         if admission.forwarded or admission.changes:
-            admission.flush(now)
+            admission.flush(now, room)
+
+    def _append_small_writes(self, now: float) -> None:
+        """Appends the smallest of the proposals that wait for room in the log."""
+        if self._snapshotter.is_log_overfull:
+            return
+        waiting = [*self._proposals.waiting(), *self._admission.waiting(now)]
+        chosen = choose_small_writes(waiting, self._small_writes_room)
+        if chosen and self._raft.propose(chosen):
+            self._small_writes_room -= data_bytes(chosen)
+            self._proposals.remove(chosen)
+            self._admission.remove(chosen)
 
     def _is_committing(self) -> bool:
         state = self._raft.state

@@ -25,6 +25,7 @@ from vard_http._storage import (
     StorageFailed,
     StorageFull,
 )
+from vard_http._storage.snapshots import CHUNKS_PER_RELEASE
 from vard_http._util import clocks
 from vard_http._util.logger import Logger
 from vard_http._util.memory_limit import log_buffer_divisor
@@ -61,7 +62,17 @@ _RETAINED_LOG_DIVISOR: Final = 4
 """The log before a snapshot only spares a follower a transfer, so it adds little to the budget."""
 
 _URGENT_SLICE_BYTES: Final = 2 << 20
-"""While writers wait for a snapshot, it writes this much with one sync."""
+"""While writers wait for a snapshot, it writes this much with one sync, or twice on a slow disk."""
+
+_URGENT_RELEASE_CHUNKS: Final = 128
+"""While writers wait, one sync deletes this many chunks of the snapshot before."""
+
+_OVERFULL_DIVISOR: Final = 4
+"""Small writes, and a leader's entries, may exceed the log's room by this part of the budget.
+
+The members' snapshots are not in step. Without this margin, a follower would often ignore entries
+that its leader had room for, and all small writes would wait behind those.
+"""
 
 _MAX_FLUSH_SLICES: Final = 64
 """A snapshot waits for at most this many slices of unwritten rows: under load they never end."""
@@ -110,7 +121,7 @@ class Snapshotter:
     the stored data, and the bytes written for snapshots proportional to those written by clients.
 
     That log has a budget of memory. A snapshot is due at half of it at the latest, and writers wait
-    while the snapshot does not keep up with them; see `is_log_full`.
+    while the snapshot does not keep up with them; see `log_room_bytes`.
     """
 
     def __init__(
@@ -173,7 +184,7 @@ class Snapshotter:
         self._progress = 0.0
         """This share of the snapshot in progress has been written."""
         self._is_urgent = False
-        """The value of `is_log_full` at the start of the slice."""
+        """True if the log had no room at the start of the slice."""
         self._recovered_index = context.raft.state.log.last_index
         """The log that the start has read ends here."""
         self._update_budget()
@@ -261,17 +272,30 @@ class Snapshotter:
         return self._has_slice() or (self._postponed_until is None and self._snapshot_due())
 
     @property
-    def is_log_full(self) -> bool:
-        """Returns whether the log must not grow until the snapshot has made progress.
+    def log_room_bytes(self) -> float:
+        """Returns how much a leader may append before the snapshot has made further progress.
 
         The log may take two thirds of its budget, and the last third in step with the snapshot, so
         that writers wait often and briefly. Nobody waits for a snapshot that cannot be taken: for
         lack of disk space, or because no entry is committed.
         """
         log_bytes = self._storage.appended_bytes - self._covered_bytes
-        if 3 * log_bytes <= (2 + self._progress) * self._budget_bytes:
-            return False
-        return self._postponed_until is None and self._snapshot_due()
+        log_bytes += self._raft.state.log.unstable_bytes
+        room = (2 + self._progress) * self._budget_bytes / 3 - log_bytes
+        if room > 0 or (self._postponed_until is None and self._snapshot_due()):
+            return room
+        return math.inf
+
+    @property
+    def is_log_overfull(self) -> bool:
+        """Returns whether the log must take no entry at all, not even a small one or a leader's."""
+        return self.log_room_bytes < -self._budget_bytes / _OVERFULL_DIVISOR
+
+    @property
+    def expected_bytes(self) -> int:
+        """Returns the size of the snapshot that is due or in progress, or else 0."""
+        is_expected = self._postponed_until is None and self._snapshot_due()
+        return self._machine.own_snapshot_bytes if is_expected else 0
 
     @property
     def delays_replay(self) -> bool:
@@ -352,7 +376,7 @@ class Snapshotter:
         if not self._has_slice():
             return False
         self._has_begun_slice = True
-        self._is_urgent = self.is_log_full
+        self._is_urgent = self.log_room_bytes <= 0
         self._in_use = self._raft.snapshots_in_use()
         self._needed_entries = self._count_needed_entries()
         return True
@@ -376,9 +400,9 @@ class Snapshotter:
                 self._run_job()
             # Under load, a paced task has a job ready in every slice. If jobs had priority, the
             # log and the unwritten rows would grow until that task ends.
+            deadline = self._clock.monotonic() + self._max_pause_seconds
             if self._postponed_until is None:
                 self._advance()
-            deadline = self._clock.monotonic() + self._max_pause_seconds
             for _ in range(extra_slices):
                 is_in_progress = self._work is not None and self._postponed_until is None
                 if not is_in_progress or self._taken or self._clock.monotonic() >= deadline:
@@ -469,8 +493,9 @@ class Snapshotter:
         started = clocks.perf_counter()
         meta, chunks, appended, estimated_bytes = frozen
         self._writer = self._storage.begin_snapshot(meta)
+        urgent_bytes = int(_URGENT_SLICE_BYTES * min(self._storage.slow_disk_factor, 2))
         for chunk in chunks:
-            is_written = self._writer.write(chunk, _URGENT_SLICE_BYTES if self._is_urgent else 0)
+            is_written = self._writer.write(chunk, urgent_bytes if self._is_urgent else 0)
             self._quota.snapshot_written += len(chunk)
             if self._is_urgent and not is_written:
                 continue
@@ -539,6 +564,8 @@ class Snapshotter:
 
     def _release(self) -> Iterator[None]:
         """Deletes the stored snapshots that are no longer in use."""
-        while self._storage.release_snapshots(self._in_use):
+        while self._storage.release_snapshots(
+            self._in_use, _URGENT_RELEASE_CHUNKS if self._is_urgent else CHUNKS_PER_RELEASE
+        ):
             yield
         self._cleaned_for = self._in_use

@@ -79,7 +79,8 @@ async def keep_file_small(replica: Replica[Any]) -> None:
     checks = 0
     while True:
         await asyncio.sleep(CHECK_INTERVAL_SECONDS)
-        free = replica.quota.free_page_bytes
+        # Under a flood, each snapshot reuses the pages of the last but one.
+        free = replica.quota.free_page_bytes - replica.disk.snapshotter.expected_bytes
         is_wasteful = free > MIN_FREE_BYTES and free > replica.storage.file_bytes * FREE_FRACTION
         checks = checks + 1 if is_wasteful else 0
         if checks >= CHECKS_BEFORE_SHRINKING:

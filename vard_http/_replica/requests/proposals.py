@@ -150,8 +150,11 @@ class Proposals:
         self._leader_only.append(_LeaderProposal(proposal, self._raft.term, valid))
         self._schedule()
 
-    def flush(self) -> None:
-        """Passes the queued proposals to the Raft core, if it can accept them now."""
+    def flush(self, log_room_bytes: float) -> None:
+        """Passes the queued proposals to the Raft core, if it can accept them now.
+
+        A leader appends about `log_room_bytes` at most.
+        """
         if self._has_backlog and self._leadership.leader_reachable:
             self._remove_withdrawn()
         self._collect_batches()
@@ -159,7 +162,7 @@ class Proposals:
             # What the disk or a slow link cannot take now waits here, where it can still time out.
             state = self._raft.state
             if state.is_leader:
-                room = state.settings.max_unstable_bytes
+                room = int(min(log_room_bytes, state.settings.max_unstable_bytes))
             else:
                 room = self._transport.room(state.leader_id)
             count = find_batch_end(self.queued, 0, room)
@@ -168,6 +171,17 @@ class Proposals:
         self._has_backlog = bool(self.queued)
         if self._leader_only and not self._leadership.is_suspended:
             self._flush_leader_only()
+
+    def waiting(self) -> list[Proposal]:
+        """Returns the queued proposals that a leader may append, in any order that it likes."""
+        self._remove_withdrawn()
+        self._collect_batches()
+        return self.queued
+
+    def remove(self, appended: Iterable[Proposal]) -> None:
+        """Takes proposals out of the queue that the caller has passed to the Raft core."""
+        gone = {id(proposal) for proposal in appended}
+        self.queued = [proposal for proposal in self.queued if id(proposal) not in gone]
 
     def has_sent_withdrawn(self) -> bool:
         """Returns whether a proposal that has left the queue has a write that was withdrawn."""

@@ -309,6 +309,19 @@ def test_compactions_are_large_and_leave_each_revision_for_five_seconds(live_key
     simulate(scenario)
 
 
+@pytest.mark.parametrize("value_bytes", [pytest.param(4000, marks=pytest.mark.ci), 1500, 20_000])
+def test_a_write_waits_for_a_compaction_less_long_than_clients_do(value_bytes):
+    async def scenario(world):
+        clock = asyncio.get_running_loop().time
+        for _ in range(80):
+            started = clock()
+            assert await put(world, b"hot", value_bytes)
+            assert clock() - started < 2.5
+            assert world.site.any_host().replica.mvcc.size < 3 * 53_248
+
+    simulate(scenario, "size=1", quota_backend_bytes=53_248)
+
+
 def test_a_gateways_write_during_its_start_makes_no_room_for_new_keys():
     """It was admitted while the mirror was still empty."""
 

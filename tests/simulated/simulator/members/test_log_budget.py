@@ -1,6 +1,8 @@
 """Checks that the log in memory stays within its budget, whatever the clients and the disks do."""
 
 import asyncio
+import contextlib
+import itertools
 import random
 
 import pytest
@@ -14,6 +16,8 @@ from tests.simulated.simulator.members.loaded_cluster import (
     simulate,
     start,
 )
+from vard_http._protobuf.messages import PutRequest
+from vard_http._replica.disk import snapshotter
 from vard_http.raft.log import data_bytes
 
 LIMIT_BYTES = 32 << 20
@@ -70,6 +74,49 @@ def test_writers_wait_for_the_snapshot_and_none_fails(seed):
         assert len({host.replica.machine.digest() for host in world.hosts}) == 1
 
     simulate(scenario, WITHOUT_COUNTED_SNAPSHOTS, seed)
+
+
+@pytest.mark.parametrize("seed", [pytest.param(0, marks=pytest.mark.ci), *range(1, 8)])
+def test_a_small_write_passes_those_that_wait_for_the_snapshot(seed, monkeypatch):
+    size = 1 if seed % 3 == 1 else 3
+    monkeypatch.setattr(snapshotter, "_URGENT_SLICE_BYTES", 64 << 10)  # This suits the small data.
+    rng = random.Random(seed)
+    value = "v" * rng.choice([20_000, 50_000])
+    keys = DATA_BYTES // 2 // len(value)
+    flooded_api = rng.choice(["v2", "v2", "v3"]) if seed else "v2"
+    sync_seconds = 0.2
+
+    def put(world, host, api, key, value):
+        if api == "v2":
+            return world.api.request(host, "PUT", f"/v2/keys/{key}", f"value={value}&ttl=600")
+        return world.api.call(host, "KV/Put", PutRequest(key.encode(), value.encode()))
+
+    async def flood(world, host):
+        for number in itertools.count():
+            with contextlib.suppress(Failed):
+                await put(world, host, flooded_api, str(number % keys), value)
+
+    async def scenario(world):
+        now = asyncio.get_running_loop().time
+        for host in world.hosts:
+            host.flags["memory-limit-bytes"] = LIMIT_BYTES
+        leader = await start(world)
+        for number in range(keys):
+            await put(world, leader, "v2", str(number), value)
+        for host in world.hosts:
+            set_sync(host, sync_seconds)
+        floods = [asyncio.create_task(flood(world, rng.choice(world.hosts))) for _ in range(20)]
+        was_full = False
+        end = now() + 25
+        while (started := now()) < end:
+            await put(world, rng.choice(world.hosts), rng.choice(["v2", "v3"]), "lock", "mine")
+            assert now() - started < 15 * sync_seconds  # Two members may each be in a slice.
+            was_full |= leader.replica.leadership.is_log_full
+        assert was_full
+        for task in floods:
+            task.cancel()
+
+    simulate(scenario, WITHOUT_COUNTED_SNAPSHOTS.replace("size=3", f"size={size}"), seed)
 
 
 @pytest.mark.parametrize("seed", [pytest.param(0, marks=pytest.mark.ci), *range(1, 8)])

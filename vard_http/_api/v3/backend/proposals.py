@@ -177,6 +177,8 @@ class Proposer:
             batch is None
             or batch.size + size > batches.MAX_BYTES
             or len(batch.records) == batches.MAX_WRITES
+            # Small writes may pass large ones that wait for the log, but only in their own entry.
+            or (size > LARGE_REQUEST_BYTES) is (batch.reservation is None)
         ):
             batch = _PendingBatch()
             self._batches.append(batch)

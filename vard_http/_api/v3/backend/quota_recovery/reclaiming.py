@@ -31,6 +31,9 @@ log = Logger("quota")
 MIN_REVISION_AGE_SECONDS: Final = 5.0
 """A revision stays readable this long, for paged lists and for watchers that lag."""
 
+URGENT_REVISION_AGE_SECONDS: Final = 1.0
+"""Replaces that while writes wait for a compaction, because clients give up after five seconds."""
+
 _MAX_COMPACTED_ROWS: Final = 100_000
 """Counting more rows would stall the event loop, and a step of this size is cheap enough."""
 
@@ -81,10 +84,16 @@ class Reclaimer:
         """Starts a compaction if one is due. After a failure, the next tick tries again."""
         now = self._replica.clock.monotonic()
         self._revisions.append((now, self._replica.mvcc.revisions.revision))
-        while self._revisions[0][0] <= now - MIN_REVISION_AGE_SECONDS:
+        age = URGENT_REVISION_AGE_SECONDS if self._delays_writes() else MIN_REVISION_AGE_SECONDS
+        while self._revisions[0][0] <= now - age:
             _, self._old_enough = self._revisions.popleft()
         if (self._task is None or self._task.done()) and self._revision_to_compact():
             self._task = asyncio.create_task(self._compact())
+
+    def _delays_writes(self) -> bool:
+        is_memory = self._monitor.resource is Resource.MEMORY
+        is_blocking = is_memory and self._replica.key_memory.blocking_bytes() > 0
+        return is_blocking or self._monitor.usage().needs_backpressure
 
     def bytes_due(self) -> float:
         """Returns how many bytes of old values should be freed, once they are old enough."""
