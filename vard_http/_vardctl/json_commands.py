@@ -27,7 +27,7 @@ WITHOUT_RESULT: Final = frozenset(
         *(f"standby {verb}" for verb in ("abort", "promote", "verify", "pause", "resume")),
         *(f"user {verb}" for verb in ("add", "remove", "passwd", "grant", "revoke")),
         *(f"role {verb}" for verb in ("add", "remove", "grant", "revoke")),
-        *(f"auth {verb}" for verb in ("enable", "disable", "setup")),
+        *(f"auth {verb}" for verb in ("enable", "disable", "setup", "passwd")),
         *(f"context {verb}" for verb in ("save", "use", "remove")),
     }
 )

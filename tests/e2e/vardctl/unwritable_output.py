@@ -17,6 +17,7 @@ MODULES = (
     "_cli.main",
     "_vardctl.main",
     "_cli.backup",
+    "_cli.inspect",
     "_cli.deploy.commands",
     "_server.gateway",
 )

@@ -23,9 +23,10 @@ READING = {
     "backup --data-dir {data} --reset-root {out}/reset.backup": 0,
     "salvage --data-dir {data} {out}/salvaged.backup": 0,
     "salvage --data-dir {data} --allow-gaps {out}/gaps.backup": 0,
+    "inspect {data}": 0,
+    "inspect {data}/vard.db --log": 0,
+    "inspect {data} --sqlite {out}/plain.db": 0,
     # These take no data directory of ours, but an operator may try.
-    "inspect {data}": 1,
-    "inspect {data}/vard.db": 1,
     "restore {data} --data-dir {out}/restored": 1,
     "restore {data}/vard.db --data-dir {out}/restored": 1,
     "import --data-dir {data} --into {out}/imported": 1,
@@ -41,7 +42,8 @@ def image(directory):
 
 @pytest.mark.ci
 def test_every_command_is_tried():
-    commands = {name for name, path in SUBCOMMANDS.items() if "._cli.backup:" in path}
+    modules = ("vard_http._cli.backup:", "vard_http._cli.inspect:")
+    commands = {name for name, path in SUBCOMMANDS.items() if path.startswith(modules)}
     assert {line.split()[0] for line in READING} == commands
 
 

@@ -165,8 +165,7 @@ def check_readers(directory, required, capsys):
     assert NO_LOSS not in report or salvaged >= set(required)
     backed_up, _ = saved_keys("backup", directory, capsys)
     assert backed_up is None or backed_up >= set(required)
-    assert main(["inspect", str(directory)]) != 0
-    assert main(["inspect", str(directory / MAIN)]) != 0
+    assert (main(["inspect", str(directory)]) == 0) == (backed_up is not None)
     assert data_files(directory) == before
     try:
         assert started_keys(directory) >= set(required)

@@ -6,10 +6,10 @@ from typing import Final
 
 import click
 
-from vard_http._backup.options import parse_path
+from vard_http._backup.options import ConnectionOptions, connection_options, parse_path
 from vard_http._cli.deploy.certificates import CA_DAYS, DEFAULT_DAYS, MAX_SERVER_DAYS
 from vard_http._cli.deploy.plan import ADMIN, Application, DeployError, PlannedMember
-from vard_http._cli.deploy.removal import remove_from_cluster
+from vard_http._cli.deploy.removal import admin_client, remove_from_cluster
 from vard_http._cli.deploy.service import Installer
 from vard_http._cli.deploy.site import Renewal, Revocation, changing_site, create_site
 from vard_http._cli.deploy.templates import cluster_line
@@ -160,11 +160,14 @@ def add_member(text: str, path: Path, days: int) -> None:
     metavar="URL,...",
     help="Client URLs, as of tunnels (default: those of the site's other members).",
 )
+@connection_options("connection")
 @json_option
-def remove_member(name: str, path: Path, endpoints: str | None) -> None:
+def remove_member(
+    name: str, path: Path, endpoints: str | None, connection: ConnectionOptions
+) -> None:
     """Remove a member from the running cluster and from the site, and revoke its certificates.
 
-    It connects with the certificate in the site's folder admin. If it is interrupted, repeat it.
+    By default, it connects with the site's certificate admin. If it is interrupted, repeat it.
     """
     with changing_site(path) as site:
         member = site.plan.holders.get(name)
@@ -174,7 +177,9 @@ def remove_member(name: str, path: Path, endpoints: str | None) -> None:
                 raise DeployError(f"{name} is the only member; add its successor first")
             revocation = site.revoke(member)
             other_lists = site.name_revocation_lists()
-            remove_from_cluster(path, member, others, endpoints or "")
+            urls = endpoints.split(",") if endpoints else [other.client_url for other in others]
+            with admin_client(path, urls, connection) as client:
+                remove_from_cluster(client, member, others)
             edited = site.drop_member(member)
             _report_revocation(name, revocation, other_lists)
             for file in edited:

@@ -2,17 +2,20 @@
 
 import time
 from collections.abc import Sequence
+from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
+from vard_http._backup.options import ConnectionOptions
 from vard_http._cli.deploy.plan import ADMIN, DeployError, PlannedMember
-from vard_http.client import ClientError, ClusterUnavailable, Member, Tls, v3
+from vard_http.client import ClientError, ClusterUnavailable, Member, v3
 from vard_http.client._error_texts import ErrorText
 from vard_http.client.v3 import maintenance
 
 _PATIENCE_SECONDS: Final = 20.0
 """This covers an election, and the five seconds until a new leader counts a member as healthy."""
 
+_LIST_TIMEOUT_SECONDS: Final = 5.0
 _RETRY_SECONDS: Final = 0.5
 _TEMPORARY_REJECTIONS: Final = (
     ErrorText.NO_STABLE_LEADER,
@@ -21,36 +24,39 @@ _TEMPORARY_REJECTIONS: Final = (
 )
 
 
-def remove_from_cluster(
-    site: Path, member: PlannedMember, others: Sequence[PlannedMember], endpoints: str
-) -> None:
-    """Returns once a quorum has confirmed that the cluster lacks `member`. Raises DeployError.
+def admin_client(site: Path, endpoints: Sequence[str], connection: ConnectionOptions) -> v3.Client:
+    """Returns a client that has the site's own files wherever `connection` names none.
 
-    It uses the site's own addresses and certificate, and no variable or context of vardctl, which
-    could name another cluster. `endpoints` replaces the addresses.
+    It uses no variable or context of vardctl, which could be for another cluster.
     """
     folder = site / ADMIN.name
-    tls = Tls(folder / "ca.pem", folder / f"{ADMIN.name}.pem", folder / f"{ADMIN.name}-key.pem")
-    try:
-        client = v3.Client(endpoints or [other.client_url for other in others], tls=tls)
-    except ValueError as error:
-        raise DeployError(f"--endpoints: {error}") from None
+    connection = replace(connection, ca_file=connection.ca_file or folder / "ca.pem")
+    if not (connection.cert_file or connection.key_file):
+        cert_file = folder / f"{ADMIN.name}.pem"
+        key_file = folder / f"{ADMIN.name}-key.pem"
+        connection = replace(connection, cert_file=cert_file, key_file=key_file)
+    return connection.make_client(v3.Client, endpoints, connection.read_login())
+
+
+def remove_from_cluster(
+    client: v3.Client, member: PlannedMember, others: Sequence[PlannedMember]
+) -> None:
+    """Returns once a quorum has confirmed that the cluster lacks `member`. Raises DeployError."""
     deadline = time.monotonic() + _PATIENCE_SECONDS
-    with client:
-        while True:
-            try:
-                # Self-repair may give the member a new ID meanwhile.
-                listed = client.call(maintenance.members(linearizable=True))
-                if (found := _find(listed, member, others)) is None:
-                    return
-                client.call(maintenance.remove_member(found.id), _PATIENCE_SECONDS)
-            except ClientError as error:
-                if time.monotonic() > deadline or not _is_temporary(error):
-                    raise DeployError(
-                        f"the cluster has not confirmed the removal of {member.name}, so the site"
-                        f" is unchanged: {error}"
-                    ) from error
-                time.sleep(_RETRY_SECONDS)
+    while True:
+        try:
+            # Self-repair may give the member a new ID meanwhile.
+            listed = client.call(maintenance.members(linearizable=True), _LIST_TIMEOUT_SECONDS)
+            if (found := _find(listed, member, others)) is None:
+                return
+            client.call(maintenance.remove_member(found.id))
+        except ClientError as error:
+            if time.monotonic() > deadline or not _is_temporary(error):
+                raise DeployError(
+                    f"the cluster has not confirmed the removal of {member.name}, so the site is"
+                    f" unchanged: {error}"
+                ) from error
+            time.sleep(_RETRY_SECONDS)
 
 
 def _is_temporary(error: ClientError) -> bool:

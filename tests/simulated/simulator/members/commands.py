@@ -6,7 +6,8 @@ import tempfile
 from pathlib import Path
 
 from vard_http._backup.archive import write_archive
-from vard_http._cli import backup as command
+from vard_http._cli import backup
+from vard_http._cli.inspect import inspect
 
 
 def run_command(name, *arguments):
@@ -19,7 +20,8 @@ def output_of(name, *arguments):
     output = io.TextIOWrapper(io.BytesIO(), "utf-8", write_through=True)
     errors = io.TextIOWrapper(io.BytesIO(), "utf-8")
     with contextlib.redirect_stdout(output), contextlib.redirect_stderr(errors):
-        status = getattr(command, name).main(list(map(str, arguments)), standalone_mode=False)
+        command = inspect if name == "inspect" else getattr(backup, name)
+        status = command.main(list(map(str, arguments)), standalone_mode=False)
     return status, output.buffer.getvalue().decode()
 
 
