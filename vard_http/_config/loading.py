@@ -204,7 +204,9 @@ def _parse_values(raw_values: RawValues) -> Config:
             # The feature gates have already been resolved to the settings that they control.
             if not setting.no_effect and name != "feature-gates":
                 fields[setting.field_name] = value
-    if "history_bytes" in fields:
+    # A history that was made smaller must not grow by deleted keys. A larger one still needs them,
+    # because a memory limit bounds its other rows.
+    if fields.get("history_bytes", _DEFAULTS.history_bytes) < _DEFAULTS.history_bytes:
         fields.setdefault("history_deleted_bytes", 0)
     config = Config(**fields)
     if "logger" not in raw_values and _implies_zap(config, raw_values):

@@ -116,15 +116,12 @@ def test_a_larger_quota_is_advised_if_a_compaction_would_destroy_keys(mode, sett
 
 
 @pytest.mark.parametrize("history_bytes", [20_000, 1 << 30])
-def test_under_a_memory_limit_a_large_history_suffices_or_that_limit_is_named(history_bytes):
+def test_a_memory_limit_that_prevents_an_undo_is_named_whatever_the_historys_size(history_bytes):
     limits = {"memory_limit_bytes": 340_000, "history_bytes": history_bytes}
     with Server(quota_mode="recover", **limits) as server:
-        keys, revision = fill_and_delete(server)
+        _, revision = fill_and_delete(server)
         result = vardctl(server, f"undo --v3 --yes @{revision}")
-        if history_bytes == 20_000:
-            assert ("memory limit is too small" in result.err, state(server)) == (True, {})
-        else:
-            assert (result.status, state(server)) == (0, keys)
+        assert ("memory limit is too small" in result.err, state(server)) == (True, {})
 
 
 @pytest.mark.parametrize("restarts", [False, True])
