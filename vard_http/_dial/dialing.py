@@ -44,17 +44,8 @@ async def create_connection[P: asyncio.Protocol](
     tcp_timeout: float | None = None,
     options: Iterable[tuple[int, int, int]] = (),
 ) -> tuple[asyncio.Transport, P]:
-    """Does what the event loop's method of this name does, on a socket from `connect`.
-
-    `tcp_timeout` limits the time between name resolution and the TLS handshake. Each of `options`
-    holds the arguments for a call of `setsockopt`.
-    """
-    addresses = await _resolve(host, port)
-    async with asyncio.timeout(tcp_timeout):
-        connection = await _connect_to_any(addresses)
-    for option in options:
-        with contextlib.suppress(OSError):  # The connection works without it.
-            connection.setsockopt(*option)
+    """Does what the event loop's method of this name does, on a socket from `connect`."""
+    connection = await connect(host, port, tcp_timeout, options)
     transport, protocol = await asyncio.get_running_loop().create_connection(
         make_protocol,
         sock=connection,
@@ -98,9 +89,21 @@ def port_of(url: SplitResult) -> int:
     return 443 if url.scheme == "https" else 80
 
 
-async def connect(host: str, port: int) -> socket.socket:
-    """Returns a connected, non-blocking socket. Raises the OSError of the first address."""
-    return await _connect_to_any(await _resolve(host, port))
+async def connect(
+    host: str, port: int, timeout: float | None = None, options: Iterable[tuple[int, int, int]] = ()
+) -> socket.socket:
+    """Returns a connected, non-blocking socket. Raises the OSError of the first address.
+
+    `timeout` limits the time after name resolution. Each of `options` holds the arguments for a
+    call of `setsockopt`.
+    """
+    addresses = await _resolve(host, port)
+    async with asyncio.timeout(timeout):
+        connection = await _connect_to_any(addresses)
+    for option in options:
+        with contextlib.suppress(OSError):  # The connection works without it.
+            connection.setsockopt(*option)
+    return connection
 
 
 def resolve_blocking(host: str | None, port: int | str, flags: int = 0) -> Iterable[_AddressInfo]:

@@ -16,6 +16,7 @@ from vard_http.client.recipes.keepalive import AsyncKeepAlive, KeepAlive
 from vard_http.client.recipes.locks import AsyncElection, AsyncLock, Election, Lock
 from vard_http.client.recipes.mirror import AsyncMirror, Mirror
 from vard_http.client.requests import Call, Request
+from vard_http.client.runtime._direct_reads import DirectReads
 from vard_http.client.runtime.methods import (
     call_method,
     coroutine_method,
@@ -88,6 +89,7 @@ class BaseClient(ClientResource):
             unix_socket,
             self._guard,
         )
+        self._direct_reads = DirectReads(self._connections)
         self._set_up_api(None if username is None else (username, password or ""))
 
     @classmethod
@@ -207,6 +209,7 @@ class BaseClient(ClientResource):
         await self._end()
 
     async def _end(self) -> None:
+        self._direct_reads.close()
         await self._connections.close()
 
     def _set_up_api(self, login: tuple[str, str] | None) -> None:
@@ -231,7 +234,10 @@ class BlockingBaseClient(Blocking, BaseClient):
 
     def call[T](self, call: Call[T], timeout: float | None = None) -> T:
         """Sends a call and returns its result. `timeout` is in seconds for each endpoint."""
-        return self._run(self._call(_with_timeout(call, timeout)))
+        call = _with_timeout(call, timeout)
+        if call.optional_quorum and call.request.method == "GET":
+            return self._direct_reads.run(self._exchange(call))
+        return self._run(self._call(call))
 
 
 class AsyncBaseClient(Asynchronous, BaseClient):

@@ -3,6 +3,7 @@
 import contextlib
 import itertools
 import sys
+import threading
 
 import pytest
 
@@ -82,6 +83,18 @@ def test_no_interruption_leaves_a_lock_held(client, use):
         assert not lock.busy, point
         assert not lock.held, point
         assert lock.holder() is None, point
+
+
+@pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")
+def test_no_interruption_gives_a_read_the_response_to_another(server):
+    with Client(server.endpoint.client_url, timeout=TIMEOUT_SECONDS) as client:
+        for name in "ab":
+            client.set(f"/interrupted/{name}", name)
+        for point in each_point(lambda: client.get("/interrupted/a")):
+            assert client.get("/interrupted/b").node.value == "b", point
+            client._direct_reads._in_use = threading.Lock()  # It may have been left held.
+            client.get("/interrupted/b")
+        client.delete("/interrupted", recursive=True)
 
 
 @pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")

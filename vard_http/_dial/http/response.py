@@ -8,6 +8,12 @@ import h11
 from vard_http._dial.http.connection import Connection
 
 
+def headers_of(head: h11.Response) -> dict[str, str]:
+    """Returns the last value of each header, by its name in lower case."""
+    pairs = head.headers.raw_items()
+    return {name.decode().lower(): value.decode("latin-1") for name, value in pairs}
+
+
 class Response:
     """Holds a connection until its body has been read to the end, or it is closed.
 
@@ -23,9 +29,7 @@ class Response:
     ) -> None:
         self.status = head.status_code
         self.raw_headers = head.headers.raw_items()
-        self.headers = {
-            name.decode().lower(): value.decode("latin-1") for name, value in self.raw_headers
-        }
+        self.headers = headers_of(head)
         self.complete = False
         self._connection = connection
         self._timeout = timeout

@@ -116,7 +116,7 @@ class Connections:
         """The endpoints at which the last request that has ended got a response."""
         self._grpc_endpoints: set[str] = set()
         self._transcoder: Transcoder | None = None
-        self._http = http.HttpClient(self._tls_context, unix_socket=self.unix_socket)
+        self._http = http.HttpClient(self.tls_context, unix_socket=self.unix_socket)
 
     @property
     def closed_by_server(self) -> int:
@@ -138,6 +138,33 @@ class Connections:
         """Returns the attempt's own timeout in seconds, or else the client's."""
         return self.timeout if attempt.timeout is None else attempt.timeout
 
+    def http_request(self, attempt: Attempt) -> http.Request:
+        """Returns the attempt's request, with the credentials if its endpoint is trusted."""
+        request = attempt.request
+        credentials = self.authorization if request.token is None else request.token
+        headers = {
+            "Content-Type": request.content_type,
+            "Authorization": credentials if attempt.trusted else None,
+        }
+        return http.Request(
+            request.method,
+            attempt.endpoint,
+            urlsplit(attempt.endpoint).path + request.target,
+            [(name, value) for name, value in headers.items() if value],
+            request.body,
+            request.repeatable,
+        )
+
+    def is_ready(self, attempt: Attempt) -> bool:
+        """Returns whether the endpoint responds over TCP, and needs no check before the attempt."""
+        must_check = self.guard is not None and self.guard.must_check(attempt.endpoint)
+        return attempt.endpoint in self._responsive and not (must_check or self.unix_socket)
+
+    def record_failure(self, endpoint: str) -> None:
+        """Records that a request has got no response."""
+        self._responsive.discard(endpoint)
+        self._record_reachability(endpoint, False)
+
     async def send(self, attempt: Attempt) -> IncomingResponse | Failure:
         """Sends the request and returns the response as soon as its headers have arrived."""
         if attempt.trusted and (failure := await self._check_cluster(attempt)):
@@ -148,8 +175,7 @@ class Connections:
         try:
             response = await self._send(attempt)
         except http.RequestFailed as error:
-            self._responsive.discard(attempt.endpoint)
-            self._record_reachability(attempt.endpoint, False)
+            self.record_failure(attempt.endpoint)
             return Failure(str(error), error.sent)
         except asyncio.CancelledError:
             self._responsive.discard(attempt.endpoint)
@@ -188,7 +214,7 @@ class Connections:
 
     async def _send(self, attempt: Attempt) -> IncomingResponse:
         """Uses gRPC for v3 once the endpoint's JSON gateway has rejected the certificate."""
-        request = _http_request(attempt, self.authorization)
+        request = self.http_request(attempt)
         timeout = self.timeout_for(attempt)
         connect_timeout = attempt.connect_timeout or self.connect_timeout
         # gRPC has no path prefixes, so the target of a mounted API does not match.
@@ -207,10 +233,11 @@ class Connections:
         from vard_http.client.transport.transcoding import Transcoder
 
         if self._transcoder is None or self._transcoder.loop is not asyncio.get_running_loop():
-            self._transcoder = Transcoder(self._tls_context())
+            self._transcoder = Transcoder(self.tls_context())
         return self._transcoder
 
-    def _tls_context(self) -> ssl.SSLContext:
+    def tls_context(self) -> ssl.SSLContext:
+        """Returns the context for a new connection."""
         return ReloadingContext(self.get_context or CurrentContext(SYSTEM_TLS))
 
     def _record_reachability(self, endpoint: str, reachable: bool) -> None:
@@ -343,20 +370,3 @@ async def _clean_up[T](operation: Operation[T], executor: Executor, step: Step) 
         if task.cancelled() and inspect.getgeneratorstate(operation) == inspect.GEN_SUSPENDED:
             return await run_operation(operation, executor, step)
         raise
-
-
-def _http_request(attempt: Attempt, authorization: str | None) -> http.Request:
-    request = attempt.request
-    credentials = authorization if request.token is None else request.token
-    headers = {
-        "Content-Type": request.content_type,
-        "Authorization": credentials if attempt.trusted else None,
-    }
-    return http.Request(
-        request.method,
-        attempt.endpoint,
-        urlsplit(attempt.endpoint).path + request.target,
-        [(name, value) for name, value in headers.items() if value],
-        request.body,
-        request.repeatable,
-    )
