@@ -9,7 +9,7 @@ from typing import Final
 
 from vard_http._dial.tls_context import ClientContext, load_authorities, load_key_pair
 from vard_http._dial.tls_errors import OwnFiles
-from vard_http._util.files import FileVersion, file_version
+from vard_http._util.file_version import FileVersion, file_version
 
 type Path = str | os.PathLike[str]
 

@@ -8,9 +8,8 @@ library's logger `vard_http`, which is silent unless the host has installed a ha
 import logging
 from collections.abc import Callable
 from contextvars import ContextVar
+from functools import cached_property
 from typing import Any, Final
-
-import structlog
 
 Sink = Callable[[str, str, str, dict[str, Any]], None]
 """A Sink receives the component's name, the level's name, the event and its fields."""
@@ -27,7 +26,6 @@ class Logger:
 
     def __init__(self, component: str) -> None:
         self._component = component
-        self._structlog = structlog.get_logger(component)
 
     def debug(self, event: str, /, **fields: Any) -> None:
         self._log("debug", event, fields)
@@ -48,10 +46,19 @@ class Logger:
         """Logs an error with the traceback of the exception that is being handled."""
         self._log("error", event, {"exc_info": True, **fields})
 
+    @cached_property
+    def _structlog(self) -> Any:
+        import structlog
+
+        return structlog.get_logger(self._component)
+
     def _log(self, level: str, event: str, fields: dict[str, Any]) -> None:
         if sink := current_sink.get():
             sink(self._component, level, event, fields)
-        elif structlog.is_configured():
+            return
+        import structlog  # Commands use code that can log, and this import would slow them down.
+
+        if structlog.is_configured():
             getattr(self._structlog, level)(event, **fields)
         else:
             log_to_stdlib(self._component, level, event, fields)

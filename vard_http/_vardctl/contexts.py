@@ -12,7 +12,6 @@ from click.core import ParameterSource
 
 from vard_http._command_line.json_output import is_only_json, write_json
 from vard_http._util.escapes import one_line
-from vard_http._util.files import atomic_write
 from vard_http._util.shell import shell_word
 from vard_http._vardctl.api import api_flags, flagged_api
 from vard_http._vardctl.goflags import GoGroup
@@ -76,6 +75,8 @@ class Contexts:
 
     def write(self) -> None:
         """Replaces the file at once, and creates its directory if necessary. Raises OSError."""
+        from vard_http._util.files import atomic_write  # Every command reads, but few write.
+
         path = self.path().resolve()  # It may be a link into the user's repository of settings.
         path.parent.mkdir(parents=True, exist_ok=True)
         with atomic_write(path) as file:

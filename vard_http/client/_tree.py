@@ -3,9 +3,7 @@
 import posixpath
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final
-
-import msgspec
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from vard_http.client.errors import KeyNotFound
 
@@ -15,7 +13,7 @@ if TYPE_CHECKING:  # The server imports this module, and starts sooner without t
 REPLACEMENT_CHARACTER: Final = "\ufffd".encode()
 
 
-class TreeEntry(msgspec.Struct, frozen=True):
+class TreeEntry(NamedTuple):
     """Holds a key with its value, or a directory, whose `value` is None.
 
     `ttl` is in seconds, or None. `modified` is the modifiedIndex, or 0 if the entry comes from a

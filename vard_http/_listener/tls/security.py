@@ -19,7 +19,7 @@ from vard_http._gocompat.govalues import quote
 from vard_http._listener.tls import contexts, same_subject
 from vard_http._listener.tls.contexts import Context, HandshakeFailed, TlsError, read_file
 from vard_http._listener.tls.expiry import ExpiryLog, read_validities
-from vard_http._util.files import FileVersion, file_version
+from vard_http._util.file_version import FileVersion, file_version
 from vard_http._util.logger import Logger
 
 log = Logger("tls")

@@ -11,7 +11,7 @@ from typing import Final
 from vard_http._config.urls import address_of, scheme_of
 from vard_http._gocompat.host_port import split_host_port
 from vard_http._listener.tls.security import TlsContexts
-from vard_http._util.files import FileVersion, file_version
+from vard_http._util.file_version import FileVersion, file_version
 
 _ROUND_TRIPS: Final = 3
 """TLS 1.2 needs this many until both ends have finished."""

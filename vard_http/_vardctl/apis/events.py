@@ -27,7 +27,7 @@ are surrogates."""
 _GO_JSON_ESCAPES: Final = str.maketrans({char: f"\\u{ord(char):04x}" for char in "<>&\u2028\u2029"})
 
 
-@dataclass(frozen=True)
+@dataclass(slots=True)
 class KeyEvent:
     """Holds a result. `index` is the X-Etcd-Index header in v2, and the store's revision in v3."""
 
@@ -57,12 +57,15 @@ def print_event(session: Session, event: KeyEvent) -> None:
 
 
 def _print_simple(event: KeyEvent) -> None:
-    if event.node.get("dir"):
-        return  # this format shows only values, and a directory has none
+    if not event.node.get("dir"):  # This format shows only values, and a directory has none.
+        echo(simple_line(event))
+
+
+def simple_line(event: KeyEvent) -> str:
+    """Returns the event of a key in the simple format."""
     if event.action == "delete":
-        echo(f"PrevNode.Value: {shown_value(event.prev_node or {})}")
-    else:
-        echo(shown_value(event.node))
+        return f"PrevNode.Value: {shown_value(event.prev_node or {})}"
+    return shown_value(event.node)
 
 
 def _print_extended(event: KeyEvent) -> None:

@@ -123,6 +123,10 @@ class Keyspace(ABC):
         """Yields the keys that begin with `prefix`, in order."""
 
     @abstractmethod
+    def read_prefix(self, prefix: str, *, quorum: bool) -> Iterator[list[v3.KeyValue]]:
+        """Yields the keys of `get_prefix` in pages, as the server has sent them."""
+
+    @abstractmethod
     def listing(self, key: str, *, recursive: bool, sort: bool, quorum: bool) -> KeyEvent:
         """Reads a directory with the values of its keys."""
 
@@ -179,8 +183,8 @@ class Keyspace(ABC):
     @abstractmethod
     def watch(
         self, key: str, scope: Scope, after_index: int, *, forever: bool
-    ) -> Iterator[KeyEvent]:
-        """Yields the events after `after_index`. An index of 0 means from now on.
+    ) -> Iterator[list[KeyEvent]]:
+        """Yields the events after `after_index`, or from now on if that is 0, as they arrive.
 
         With `forever`, a watch that has started outlasts any outage. In v3 it always does.
         """

@@ -27,7 +27,6 @@ from vard_http.client.errors import QuorumReadFailed
 
 if TYPE_CHECKING:
     from rich.console import Console
-    from rich.status import Status
 
 _UNKNOWN_PATH_MESSAGE: Final = "404 page not found"
 
@@ -246,12 +245,17 @@ def console(*, stderr: bool = False) -> Console:
     return EscapingConsole(stderr=stderr, highlight=False, soft_wrap=True, markup=False)
 
 
-def spinner(text: str) -> Status:
+@contextlib.contextmanager
+def spinner(text: str) -> Iterator[None]:
     """Shows `text` and a spinner during a `with` block, if standard error is a terminal.
 
     The spinner overwrites prompts, so read `Session.credentials` before the block.
     """
+    if not sys.stderr.isatty():  # rich is slow to import.
+        yield
+        return
     from rich.text import Text
 
     # A spinner parses a plain string as markup, regardless of the console's settings.
-    return console(stderr=True).status(Text(text))
+    with console(stderr=True).status(Text(text)):
+        yield

@@ -193,6 +193,14 @@ class Watch[Item](Blocking, Stream[Item], Iterator[Item]):
         except StopAsyncIteration:
             raise StopIteration from None
 
+    def _batches(self) -> Iterator[list[Item]]:
+        """Yields the items in lists, each of which has all that arrived together."""
+        for item in self:
+            batch = [item]
+            if watcher := self._reader.watcher_with_queue():
+                batch += [watcher.take_queued() for _ in range(len(watcher.queue))]
+            yield batch
+
 
 class AsyncWatch[Item](Asynchronous, Stream[Item], AsyncIterator[Item]):
     """An async iterator. It starts at `async with`, or else when first awaited."""

@@ -49,6 +49,7 @@ from vard_http.client import (
 from vard_http.client._tree import REPLACEMENT_CHARACTER, path_of, text_of, tree_of
 from vard_http.client.model import raise_for_status
 from vard_http.client.requests import Call, raw
+from vard_http.client.v3 import KeyValue
 
 if TYPE_CHECKING:
     from vard_http._vardctl.apis.subtree import Subtree
@@ -94,6 +95,9 @@ class V2Keyspace(Keyspace):
         return event
 
     def get_prefix(self, prefix: str, *, quorum: bool) -> Iterator[KeyEvent]:
+        raise needs_api(V3, "--prefix")
+
+    def read_prefix(self, prefix: str, *, quorum: bool) -> Iterator[list[KeyValue]]:
         raise needs_api(V3, "--prefix")
 
     def listing(self, key: str, *, recursive: bool, sort: bool, quorum: bool) -> KeyEvent:
@@ -183,18 +187,19 @@ class V2Keyspace(Keyspace):
 
     def watch(
         self, key: str, scope: Scope, after_index: int, *, forever: bool
-    ) -> Iterator[KeyEvent]:
+    ) -> Iterator[list[KeyEvent]]:
         recursive = _is_recursive(scope)
         if (hint := self.miss_hint(key)) and self._has_nothing_at(key):
             echo_error(f"There are no keys here in v2{hint}")
         with self._errors_of_etcdctl(key):
-            yield from watch_events(
+            events = watch_events(
                 self._session,
                 self.path_for(key),
                 recursive=recursive,
                 after_index=after_index,
                 forever=forever,
             )
+            yield from ([event] for event in events)
 
     def _has_nothing_at(self, key: str) -> bool:
         try:

@@ -8,7 +8,7 @@ from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from functools import partial
-from itertools import islice
+from itertools import chain, islice
 from typing import Any, Final
 
 from vard_http._undo.plan import Past
@@ -73,12 +73,18 @@ class V3Keyspace(Keyspace):
     def get_prefix(self, prefix: str, *, quorum: bool) -> Iterator[KeyEvent]:
         snapshot = Snapshot(self._client, quorum=quorum)
         ttls = self._ttls(quorum)
-        found = False
-        for kv in snapshot.keys(KeyRange.of_prefix(raw(prefix))):
-            found = True
+        for kv in chain.from_iterable(self._pages_of_prefix(snapshot, prefix)):
             yield KeyEvent("get", _node(kv, ttls), None, snapshot.revision)
-        if not found:
+
+    def read_prefix(self, prefix: str, *, quorum: bool) -> Iterator[list[v3.KeyValue]]:
+        return self._pages_of_prefix(Snapshot(self._client, quorum=quorum), prefix)
+
+    def _pages_of_prefix(self, snapshot: Snapshot, prefix: str) -> Iterator[list[v3.KeyValue]]:
+        pages = snapshot.pages(KeyRange.of_prefix(raw(prefix)))
+        if (first := next(pages, None)) is None:
             raise self._not_found(prefix, snapshot.revision)
+        yield first
+        yield from pages
 
     def listing(self, key: str, *, recursive: bool, sort: bool, quorum: bool) -> KeyEvent:
         snapshot = Snapshot(self._client, quorum=quorum)
@@ -186,7 +192,7 @@ class V3Keyspace(Keyspace):
 
     def watch(
         self, key: str, scope: Scope, after_index: int, *, forever: bool
-    ) -> Iterator[KeyEvent]:
+    ) -> Iterator[list[KeyEvent]]:
         root = _single_key(key) if scope is Scope.KEY else raw(key)
         watched, start = self._watched_prefix(root, scope)
         revision = (after_index if after_index > 0 else start) + 1
@@ -194,16 +200,12 @@ class V3Keyspace(Keyspace):
         with self._client.watch(
             watched, prefix=is_prefix, revision=revision, previous=True
         ) as events:
-            for event in events:
-                kv = event.kv
-                if scope is Scope.SUBTREE and not is_in_subtree(kv.key, root):
-                    continue
-                previous = None if event.previous is None else _node(event.previous)
-                if event.deleted:
-                    node = _deletion("delete", kv.key, event.previous, kv.revision).node
-                    yield KeyEvent("delete", node, previous, start)
-                else:
-                    yield KeyEvent("set", _node(kv), previous, start)
+            for batch in events._batches():
+                yield [
+                    _key_event(event, start)
+                    for event in batch
+                    if scope is not Scope.SUBTREE or is_in_subtree(event.kv.key, root)
+                ]
 
     def read(self, key: str) -> KeyState:
         name = _single_key(key)
@@ -406,6 +408,15 @@ def _node(kv: v3.KeyValue, ttls: LeaseTtls | None = None) -> Node:
         if ttls is not None:
             node["ttl"] = ttls.of(kv.lease) or 0
     return node
+
+
+def _key_event(event: v3.Event, index: int) -> KeyEvent:
+    kv = event.kv
+    previous = None if event.previous is None else _node(event.previous)
+    if event.deleted:
+        node = _deletion("delete", kv.key, event.previous, kv.revision).node
+        return KeyEvent("delete", node, previous, index)
+    return KeyEvent("set", _node(kv), previous, index)
 
 
 def _directory_node(name: bytes) -> Node:

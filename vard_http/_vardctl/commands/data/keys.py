@@ -3,6 +3,7 @@
 With the v2 API they behave as etcdctl's commands do.
 """
 
+import sys
 from collections.abc import Iterator, Sequence
 from itertools import chain
 from typing import Final
@@ -76,12 +77,16 @@ def get(
     if not prefix:
         print_event(session, keyspace.get(key, quorum=quorum, sort=sort))
         return
-    events = keyspace.get_prefix(key, quorum=quorum)
-    if session.options.output == "simple":
-        write_lines(f"{one_line(each.node['key'])}\n{shown_value(each.node)}" for each in events)
+    is_simple = session.options.output == "simple"
+    if is_simple and not sys.stdout.isatty():
+        for page in keyspace.read_prefix(key, quorum=quorum):
+            echo("\n".join([f"{one_line(kv.name)}\n{kv.text}" for kv in page]))
         return
-    for event in events:
-        print_event(session, event)
+    for event in keyspace.get_prefix(key, quorum=quorum):
+        if is_simple:
+            echo(f"{one_line(event.node['key'])}\n{shown_value(event.node)}")
+        else:
+            print_event(session, event)
 
 
 def _print_decoded(

@@ -8,6 +8,7 @@ import tempfile
 import time
 from base64 import b64encode
 from collections.abc import Sequence
+from itertools import chain
 from typing import IO, Final
 
 import click
@@ -15,9 +16,10 @@ import click
 from vard_http._gocompat.govalues import quote
 from vard_http._util import system
 from vard_http._util.escapes import one_line
+from vard_http._util.terminal import write_lines
 from vard_http._vardctl.apis.backends import pass_keyspace
-from vard_http._vardctl.apis.events import KeyEvent, print_event
-from vard_http._vardctl.apis.keyspace import Keyspace
+from vard_http._vardctl.apis.events import KeyEvent, print_event, simple_line
+from vard_http._vardctl.apis.keyspace import Keyspace, Scope
 from vard_http._vardctl.goflags import GO_INT, GoCommand
 from vard_http._vardctl.options import first_key, positional, prefix_option, reject_extra, scope_of
 from vard_http._vardctl.output.console import (
@@ -80,21 +82,37 @@ def watch(
     key = first_key(arguments)
     scope = scope_of(recursive=recursive, prefix=prefix)
     interactive = sys.stdout.isatty() and session.options.output == "simple"
+    batches = keyspace.watch(key, scope, after_index, forever=forever)
+    if not forever:
+        batches = ([event] for event in chain.from_iterable(batches))
     start_index = None
     with interruptible():
-        for event in keyspace.watch(key, scope, after_index, forever=forever):
-            if start_index is None:
-                start_index = event.index
+        for events in batches:
+            # etcdctl neither prints a change of a directory nor exits after one.
+            changes = [event for event in events if not event.node.get("dir")]
             if interactive:
-                echo(_format_change(event, start_index))
-            if event.node.get("dir"):
-                continue  # etcdctl neither prints a change of a directory nor exits after one
-            if not interactive:
-                if (recursive or prefix) and not session.options.json:
-                    echo(f"[{event.action}] {one_line(event.node['key'])}")
-                print_event(session, event)
-            if not forever:
+                for event in events:
+                    start_index = event.index if start_index is None else start_index
+                    echo(_format_change(event, start_index))
+            else:
+                _print_changes(session, changes, with_keys=scope is not Scope.KEY)
+            if changes and not forever:
                 return
+
+
+def _print_changes(session: Session, events: Sequence[KeyEvent], *, with_keys: bool) -> None:
+    """Prints events as etcdctl does. The simple format is flushed only after the last one."""
+    lines = []
+    for event in events:
+        if with_keys and not session.options.json:
+            lines.append(f"[{event.action}] {one_line(event.node['key'])}")
+        if session.options.output == "simple":
+            lines.append(simple_line(event))
+        else:
+            write_lines(lines)
+            lines.clear()
+            print_event(session, event)
+    write_lines(lines)
 
 
 def _format_change(event: KeyEvent, start_index: int) -> str:
@@ -143,7 +161,7 @@ def exec_watch(
     scope = scope_of(recursive=recursive, prefix=prefix)
     running: list[subprocess.Popen[bytes]] = []
     with interruptible():
-        for event in keyspace.watch(key, scope, after_index, forever=True):
+        for event in chain.from_iterable(keyspace.watch(key, scope, after_index, forever=True)):
             node = event.node
             name = one_line(node.get("key", ""))
             if node.get("dir"):
