@@ -335,6 +335,8 @@ class Site:
         if not (folder / templates.ENV_FILE).exists():
             text = templates.environment(self._plan, folder)
             self._pending[folder / templates.ENV_FILE] = os.fsencode(text)
+        if not (folder / templates.V2_ENV_FILE).exists():
+            self._pending[folder / templates.V2_ENV_FILE] = templates.V2_ENVIRONMENT.encode()
         # Many clients verify a server only up to a root.
         self._add_trust(folder, "ca", self._authorities["ca"].issuers)
         password = self._password(folder / "p12-password")

@@ -8,7 +8,17 @@ from vard_http._cli.deploy.plan import Plan, PlannedMember, join_address, parse_
 
 CONFIG_FILE: Final = "vard-http.yaml"
 ENV_FILE: Final = "env"
+V2_ENV_FILE: Final = "env-v2"
 REVOCATION_SETTINGS: Final = {"client-crl-file": "ca.crl", "peer-crl-file": "peer-ca.crl"}
+
+V2_ENVIRONMENT: Final = f"""\
+# Source this file after {ENV_FILE} to use the v2 API.
+export ETCDCTL_API=2
+# v2's etcdctl has other names for the files, about which v3's would warn.
+export ETCDCTL_CA_FILE="$ETCDCTL_CACERT"
+export ETCDCTL_CERT_FILE="$ETCDCTL_CERT"
+export ETCDCTL_KEY_FILE="$ETCDCTL_KEY"
+"""
 
 
 def configuration(plan: Plan, member: PlannedMember, state: str) -> str:
@@ -62,10 +72,8 @@ export ETCDCTL_API=3
 export ETCDCTL_CACERT="$vard_directory/ca.pem"
 export ETCDCTL_CERT="$vard_directory/{name}.pem"
 export ETCDCTL_KEY="$vard_directory/{name}-key.pem"
-# etcdctl has other names for these files with ETCDCTL_API=2.
-export ETCDCTL_CA_FILE="$ETCDCTL_CACERT"
-export ETCDCTL_CERT_FILE="$ETCDCTL_CERT"
-export ETCDCTL_KEY_FILE="$ETCDCTL_KEY"
+# {V2_ENV_FILE} may have set these to another user's files.
+unset ETCDCTL_CA_FILE ETCDCTL_CERT_FILE ETCDCTL_KEY_FILE
 unset vard_directory
 """
 
