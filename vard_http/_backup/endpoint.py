@@ -2,22 +2,22 @@
 
 from collections.abc import Generator, Iterator
 from itertools import chain
+from typing import Final
 
 from vard_http._api.common.request import Request, Response, message_response, without_cors
 from vard_http._api.common.scans import download_timeout_seconds, flush_history, unless_replaced
 from vard_http._api.http.service import Service
 from vard_http._api.v2.admin_access import require_administrator
 from vard_http._api.v2.form import Form
-from vard_http._backup import subtree
 from vard_http._backup.archive import VERSIONS, Header, write_archive, write_frames
 from vard_http._backup.contents import log
 from vard_http._backup.locations.times import truncate_time
 from vard_http._backup.scheduled.preconditions import incarnation_tag
-from vard_http._gocompat.encoding import KEYS_PREFIX
+from vard_http._backup.subtree_endpoint import subtree_parts
 from vard_http._replica import ReplicaError, ServerReplica
-from vard_http._statemachine.members import V2_DATA_SETTING_PATH
-from vard_http._statemachine.v2.tree import find, walk
 from vard_http.raft.log import data_bytes
+
+_SUBTREE: Final = b"v2-subtree"
 
 
 async def authorize(service: Service, request: Request) -> Response | None:
@@ -32,6 +32,8 @@ async def authorize(service: Service, request: Request) -> Response | None:
             await service.replica.requests.read_barrier()
     except ReplicaError as error:
         return without_cors(message_response(503, error.cause, service.v2_api.cluster_id))
+    if _SUBTREE in Form(b"", request.query).values:
+        return None  # `subtree_parts` has its own rule.
     # Check after the read barrier, when this member knows every user that the backup will contain.
     rejection = await require_administrator(service.v2_api, request, even_with_auth_off=True)
     return None if rejection is None else without_cors(rejection)
@@ -44,12 +46,15 @@ async def backup(service: Service, request: Request) -> Response:
     so that no web page can read it.
     """
     parameters = Form(b"", request.query).values
-    top = parameters.get(b"v2-subtree")
+    top = parameters.get(_SUBTREE)
     replica = service.replica
-    if top is not None and replica.store.peek(V2_DATA_SETTING_PATH) is not None:
-        return without_cors(message_response(409, "--v2-data keeps v2's keys in v3's store"))
+    parts: Iterator[bytes]
     if top is not None:
-        parts = _subtree_parts(replica, top)
+        found = await subtree_parts(service, request, top)
+        if isinstance(found, Response):
+            return without_cors(found)
+        timeout = download_timeout_seconds(replica, replica.machine.snapshot_bytes)
+        parts = _with_deadline(replica.clock.monotonic() + timeout, replica, found)
     elif parameters.get(b"log") == b"true":
         parts = _log_parts(replica)
     else:
@@ -66,14 +71,6 @@ def _log_parts(replica: ServerReplica) -> Iterator[bytes]:
     deadline = replica.clock.monotonic() + download_timeout_seconds(replica, data_bytes(entries))
     chunks = _with_deadline(deadline, replica, log.encode_log(entries, replica.commit_index))
     return write_frames(log.MAGIC, header, chunks)
-
-
-def _subtree_parts(replica: ServerReplica, top: bytes) -> Iterator[bytes]:
-    store = replica.store.freeze()
-    top = top.rstrip(b"/")
-    nodes = walk(find(store.root, KEYS_PREFIX + top), top)
-    rows = ((path, node.value, node.modified, node.expires) for path, node in nodes)
-    return subtree.encode(rows, store.index)
 
 
 async def backup_parts(replica: ServerReplica, previous_ns: int = 0) -> Generator[bytes]:

@@ -12,6 +12,8 @@ import msgspec
 Row = tuple[bytes, bytes | None, int, int]
 """Holds a node's path, its value or None for a directory, its modifiedIndex and its expiry time."""
 
+HAS_HIDDEN_NODES: Final = "there are hidden nodes, which only the role root may list"
+
 _LINE_BYTES: Final = 64 << 10
 _ROW_OVERHEAD_BYTES: Final = 40
 

@@ -97,8 +97,7 @@ def test_a_user_reads_and_restores_its_own_directory(api):
             return run(server, f"{api} -u shop:own {command}")
 
         index = json.loads(as_shop("-o json put /shop/k v").out)["node"]["modifiedIndex"]
-        dump = "dump --source listing" if "v2" in api else "dump"
-        for command in ("ls", "ls -r", "tree", dump, "history", "history -r", "find v --under"):
+        for command in ("ls", "ls -r", "tree", "dump", "history", "history -r", "find v --under"):
             result = as_shop(f"{command} /shop/")
             assert (result.status, "k" in result.out) == (0, True), (command, result)
         for selection in ("/shop/", "-r /shop"):
@@ -116,14 +115,14 @@ def test_a_user_reads_and_restores_its_own_directory(api):
 @pytest.mark.parametrize(("api", "other"), [("v2", "v3"), ("v3", "v2")])
 @pytest.mark.parametrize(
     "command",
-    ["role revoke shop --path /shop/* --rw", "role remove shop", "user revoke shop --roles shop"],
+    ["role revoke shop --path /shop/k --rw", "role remove shop", "user revoke shop --roles shop"],
 )
 def test_taking_access_away_names_what_the_other_api_grants(api, other, command):
     with Server(bcrypt_cost=4) as server:
-        assert run(server, "-u root:pw auth setup --grant shop=/shop/*").status == 0
+        assert run(server, "-u root:pw auth setup --grant shop=/shop/k").status == 0
         first = run(server, f"-u root:pw --{api} {command}")
         assert first.status == 0
-        assert f"In {other}, the role shop may read /shop/*, and write /shop/*" in first.err
+        assert f"In {other}, the role shop may read /shop/k, and write /shop/k" in first.err
         last = run(server, f"-u root:pw --{other} {command}")
         assert (last.status, last.err) == (0, "")
 

@@ -44,7 +44,8 @@ def test_curl(variables, tmp_path, check):
 
 def test_etcdctl(shop):
     v2_commands = """
-        etcdctl() { ETCDCTL_API=2 command etcdctl --no-sync "$@"; }
+        . site/shop/env-v2
+        etcdctl() { command etcdctl --no-sync "$@"; }
         etcdctl set /shop/etcdctl/k two
         etcdctl get /shop/etcdctl/k
         etcdctl ls /shop/etcdctl
@@ -53,9 +54,13 @@ def test_etcdctl(shop):
     """
     expected = ["two", "two", "/shop/etcdctl/k", "[set]", "/shop/etcdctl/k", "two"]
     assert shop.type(textwrap.dedent(v2_commands)).split() == expected
-    assert "/shop/" in shop.type("vardctl set --v2 /shop/k v; ETCDCTL_API=2 etcdctl ls /shop/")
-    v3_commands = "etcdctl put /shop/e three; etcdctl get /shop/e; etcdctl lock /shop/l echo held"
-    assert shop.type(v3_commands).split() == ["OK", "/shop/e", "three", "held"]
+    listing = "vardctl set --v2 /shop/k v; . site/shop/env-v2; etcdctl ls /shop/"
+    assert "/shop/" in shop.type(listing)
+    v3_commands = """
+        . site/shop/env
+        etcdctl put /shop/e three 2>&1; etcdctl get /shop/e; etcdctl lock /shop/l echo held
+    """
+    assert shop.type(textwrap.dedent(v3_commands)).split() == ["OK", "/shop/e", "three", "held"]
 
 
 def test_vardctl_does_not_guess_the_api(shop):
@@ -71,14 +76,14 @@ def test_vardctl(shop, api):
     vardctl("set --swap-with-value one /shop/ctl two")
     assert vardctl("get /shop/ctl") == "two\n"
     assert vardctl(f"watch -r --after-index {index} /shop/").endswith("] /shop/ctl\ntwo\n")
-    dump = "dump --source listing" if api == "--v2" else "dump"
-    for line in ("ls", "tree", dump, "du", "find two --under"):
+    for line in ("ls", "tree", "dump", "du", "find two --under"):
         assert "ctl" in vardctl(f"{line} /shop/"), line
     assert "one" in vardctl("history /shop/ctl")
     vardctl(f"undo --yes /shop/ctl@{index}")
     assert vardctl("get /shop/ctl") == "one\n"
     key = vardctl("lock --prefix /shop/locks job -- printenv VARD_LOCK_KEY")
     assert key.startswith("/shop/locks/job/")
+    vardctl("lock /shop/job -- true")
     vardctl("rm /shop/ctl")
 
 

@@ -59,7 +59,7 @@ def read_subtree(
 ) -> Subtree:
     """Returns `key` and everything below it, including all writes acknowledged before the call.
 
-    `auto` uses a backup, and falls back to a listing with etcd or without the root role. A listing
+    `auto` uses a backup, and falls back to a listing if the server refuses that. A listing
     also fetches the `hidden` nodes below `key` that exist. Nodes due to expire are omitted.
 
     Raises KeyNotFound, NotDirectory, ApiError (only for `backup`) and the client's other errors.
@@ -75,6 +75,8 @@ def read_subtree(
     reason = _NO_BACKUP_REASONS.get(
         response.status, f"the server returned {response.status}: {body}"
     )
+    if subtree.HAS_HIDDEN_NODES in body:
+        reason = subtree.HAS_HIDDEN_NODES
     if source == "backup":
         raise ApiError(response.status, reason)
     return Subtree(*read_listing(client, key, hidden), reason)

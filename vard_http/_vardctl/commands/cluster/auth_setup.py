@@ -32,6 +32,7 @@ from vard_http._vardctl.output.console import (
 )
 from vard_http._vardctl.session import V2, V3, Session, pass_session
 from vard_http.client import ApiError, ClientError
+from vard_http.client.recipes.queueing import ELECTIONS, LOCKS
 
 _ROOT: Final = "root"
 _GUEST: Final = "guest"
@@ -58,7 +59,8 @@ def setup(session: Session, texts: Sequence[str]) -> None:
 
     It sets the password of root, for which it prompts, wherever authentication is still disabled.
     --grant creates a user and a role of the same name. The user logs in with a client certificate,
-    or with a password after `user passwd`. Repeat the command to add more users.
+    or with a password after `user passwd`. It may also use the locks and elections whose names are
+    below PATH. Repeat the command to add more users.
     """
     reject_api_flag("this command sets up both APIs", V2, V3)
     grants = [_parse_grant(text) for text in texts]
@@ -71,6 +73,7 @@ def setup(session: Session, texts: Sequence[str]) -> None:
     v2_grants = [grant for grant in grants if grant.pattern.startswith("/")]  # as all v2 keys do
     for grant in v2_grants:
         v2.check_pattern(grant.pattern)
+    v2_grants += _for_queues(v2_grants)
     password = functools.cache(lambda: _root_password(session))
     # This needs root once v3 is enabled, so a mistyped --user does not become v2's password.
     _check_roles(v3, grants)
@@ -122,6 +125,19 @@ def _parse_grant(text: str) -> _Grant:
         reason = f"--grant needs USER=PATH with a user other than root and guest, not {text!r}"
         raise command_error(ExitCode.BAD_ARGUMENTS, reason)
     return _Grant(user, pattern)
+
+
+def _for_queues(grants: Sequence[_Grant]) -> list[_Grant]:
+    """Returns the v2 grants for locks and elections whose names are below a granted prefix.
+
+    v3 needs none, because it keeps a queue below its name.
+    """
+    return [
+        _Grant(user, queues + pattern)
+        for user, pattern in grants
+        if pattern.endswith("*") and not pattern.startswith(("/*", "/_"))
+        for queues in (LOCKS, ELECTIONS)
+    ]
 
 
 def _root_password(session: Session) -> str:

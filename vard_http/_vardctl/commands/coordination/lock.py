@@ -30,7 +30,7 @@ from vard_http._vardctl.output.console import (
     ignore_unstarted_requests,
 )
 from vard_http._vardctl.session import Session, pass_session
-from vard_http.client import ClientError, Leader, Lock
+from vard_http.client import ClientError, Leader, Lock, Unauthorized
 from vard_http.client.recipes.queueing import KEY_IS_GONE
 
 _CHECK_INTERVAL_SECONDS: Final = 0.05
@@ -199,7 +199,22 @@ def elect(
 
 
 def _locks(session: Session, prefix: str | None) -> Locks:
+    if prefix is None:
+        click.get_current_context().with_resource(_advising_on_denial())
     return session.select(V2Locks(session, prefix), V3Locks(session, prefix))
+
+
+@contextlib.contextmanager
+def _advising_on_denial() -> Iterator[None]:
+    try:
+        yield
+    except Unauthorized as error:
+        error.add_note(
+            "After `auth setup --grant USER=/DIRECTORY/*`, a user may use names such as"
+            " /DIRECTORY/job. Or let all contenders give --prefix with a directory"
+            " that they may write"
+        )
+        raise
 
 
 def _describe(holder: Leader) -> str:

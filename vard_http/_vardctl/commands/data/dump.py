@@ -56,7 +56,7 @@ _DESCRIPTOR_DIRECTORIES: Final = (Path("/dev/fd"), Path("/proc/self/fd"))
     "--source",
     type=click.Choice(["auto", "backup", "listing"]),
     default="auto",
-    help="How to read v2 nodes. `backup` is exact, but needs vard_http and, with auth enabled, the"
+    help="How to read v2 nodes. `backup` is exact, but needs vard_http, and for hidden nodes the"
     " root role. `listing` works with every server, but omits hidden nodes and bytes that are not"
     " UTF-8. `auto` uses `backup` if it can, and otherwise `listing` if that omits nothing.",
 )

@@ -1,0 +1,67 @@
+"""Serves GET /vard/backup?v2-subtree=KEY, which streams the v2 nodes at and below a key."""
+
+import asyncio
+from collections.abc import Iterator
+from functools import partial
+from itertools import batched
+from typing import Final
+
+from vard_http._api.common.request import Request, Response, message_response
+from vard_http._api.http.service import Service
+from vard_http._api.v2.admin_access import require_administrator
+from vard_http._backup import subtree
+from vard_http._gocompat.encoding import KEYS_PREFIX
+from vard_http._replica import await_callback
+from vard_http._statemachine.members import V2_DATA_SETTING_PATH
+from vard_http._statemachine.v2 import Directory, Node, StoreError
+from vard_http._statemachine.v2.tree import find, walk
+
+_NODES_PER_SLICE: Final = 2000
+"""This many nodes are searched before yielding to the event loop."""
+
+
+async def subtree_parts(
+    service: Service, request: Request, top: bytes
+) -> Iterator[bytes] | Response:
+    """Returns the parts of the response, or a rejection.
+
+    A client other than root needs the permission to read all of the directory. The name of a hidden
+    node can be a secret, so such a client gets only a subtree that has none.
+    """
+    if service.replica.store.peek(V2_DATA_SETTING_PATH) is not None:
+        return message_response(409, "--v2-data keeps v2's keys in v3's store")
+    top = top.rstrip(b"/")
+    not_root = await require_administrator(service.v2_api, request, even_with_auth_off=True)
+    if not_root is not None and not await _may_read(service, request, top + b"/"):
+        return not_root
+    store = service.replica.store.freeze()
+    found = find(store.root, KEYS_PREFIX + top)
+    if not_root is not None and await _has_hidden_nodes(found):
+        return message_response(403, subtree.HAS_HIDDEN_NODES)
+    rows = ((path, node.value, node.modified, node.expires) for path, node in walk(found, top))
+    return subtree.encode(rows, store.index)
+
+
+async def _may_read(service: Service, request: Request, directory: bytes) -> bool:
+    """Returns whether a recursive GET of the directory would be served."""
+    if not service.v2:
+        return False
+    authorizer = service.v2_api.authorizer
+    if not authorizer.is_required:
+        return True
+    authorize = partial(authorizer.authorize, b"GET", directory, recursive=True)
+    try:
+        client = await await_callback(
+            lambda callback: authorize(credentials=request.credentials, on_decision=callback)
+        )
+    except StoreError:  # Too many password checks are queued.
+        return False
+    return client is not None
+
+
+async def _has_hidden_nodes(top: Node | Directory | None) -> bool:
+    for nodes in batched(walk(top, b""), _NODES_PER_SLICE, strict=False):
+        if any(b"/_" in path for path, _ in nodes):
+            return True
+        await asyncio.sleep(0)
+    return False
