@@ -97,7 +97,7 @@ bench-sizing: $(VENV)/.run ## measure one member as it grows to 8 GiB; FLAGS='--
 	@$(PROGRAMS) go-client
 	@$(BIN)/python -m loadtest sizing $(FLAGS)
 
-bench-cost: $(VENV)/.dev ## count instructions per request; FLAGS='--release 0.13.0'
+bench-cost: $(VENV)/.dev ## count instructions per request; FLAGS='--release 0.14.0'
 	@$(PROGRAMS) valgrind
 	@$(BIN)/python -m tests.release.perf $(FLAGS)
 

@@ -9,7 +9,7 @@ specify the behaviour of etcd that this server reproduces.
 "vard" is the key-value store of the Verdi project, whose wire protocol is served too.
 """
 
-__version__ = "0.14.0"
+__version__ = "0.15.0"
 
 ETCD_VERSION = "3.4.23"
 """The server implements the API of this etcd version and reports it in /version."""

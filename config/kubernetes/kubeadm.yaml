@@ -21,7 +21,7 @@ etcd:
   local:
     # kubeadm appends /etcd to the repository. The tag must be a semantic version.
     imageRepository: registry.example.com/vard-http
-    imageTag: 0.14.0
+    imageTag: 0.15.0
     extraArgs:
       - name: claim-version
         value: 3.5.24

@@ -16,7 +16,7 @@ spec:
       type: RuntimeDefault
   containers:
     - name: vard-http
-      image: registry.example.com/vard-http/etcd:0.14.0
+      image: registry.example.com/vard-http/etcd:0.15.0
       imagePullPolicy: IfNotPresent
       command:
         - etcd

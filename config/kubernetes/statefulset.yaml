@@ -121,7 +121,7 @@ spec:
               app.kubernetes.io/name: vard-http
       containers:
         - name: vard-http
-          image: registry.example.com/vard-http:0.14.0
+          image: registry.example.com/vard-http:0.15.0
           imagePullPolicy: IfNotPresent
           securityContext:
             allowPrivilegeEscalation: false

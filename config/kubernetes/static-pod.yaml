@@ -23,7 +23,7 @@ spec:
       type: RuntimeDefault
   containers:
     - name: etcd
-      image: registry.example.com/vard-http/etcd:0.14.0
+      image: registry.example.com/vard-http/etcd:0.15.0
       imagePullPolicy: IfNotPresent
       command:
         - etcd

@@ -36,8 +36,8 @@ def write_copies(server, version, copies):
     backup = [sys.executable, "-m", "vard_http", "backup", *access, copies / "backup"]
     subprocess.run(backup, cwd=server.source, check=True)
     for name in dump_names(version):
-        api = ["--v3"] if name.startswith("v3") else []
-        dump = [sys.executable, "-c", VARDCTL, *access, "dump", *api, "--output", copies / name]
+        api = "--v3" if name.startswith("v3") else "--v2"
+        dump = [sys.executable, "-c", VARDCTL, *access, "dump", api, "--output", copies / name]
         subprocess.run(dump, cwd=server.source, check=True)
 
 
