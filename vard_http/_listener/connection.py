@@ -42,7 +42,6 @@ from vard_http._listener.addresses import remote_address
 from vard_http._listener.body import BodyReader, BrokenBody, BrokenBodyError
 from vard_http._listener.charges import Charge
 from vard_http._listener.departure import DEADLINE_SECONDS, DiscardingTransport, RecordedDeparture
-from vard_http._listener.fairness.lanes import WRITE
 from vard_http._listener.fairness.queues import Flow
 from vard_http._listener.handler import (
     BODY_TIMEOUT_SECONDS,
@@ -387,19 +386,18 @@ class Http1Connection(asyncio.Protocol, Http1Writer):
         if length is None and not isinstance(route, Response) and handler.is_duplex(head, route):
             self._serve_duplex(head)
             return True
-        limit = 0 if isinstance(route, Response) else handler.body_limit(head, route)
-        is_large = limit and length is not None and length > LARGE_WRITE_BYTES
+        capacity = handler.body_capacity(head, route)
+        is_large = capacity and length is not None and length > LARGE_WRITE_BYTES
         if is_large and (rejection := self._overload_response()):
             # A flood would fill the memory with bodies that are stored only to be rejected.
             self._route = rejection
-            limit = 0
-        # One byte beyond the limit lets the handler see that the body is too long.
-        self._body = BodyReader(length, limit + 1 if limit else 0)
+            capacity = 0
+        self._body = BodyReader(length, capacity)
         self._state = _BODY
         if head.expects_continue:
             # If the body is not needed, the client gets the final response instead of a 100.
-            self._must_close = not limit
-            if limit and self._transport is not None:
+            self._must_close = not capacity
+            if capacity and self._transport is not None:
                 self._transport.write(CONTINUE)
         return True
 
@@ -472,7 +470,7 @@ class Http1Connection(asyncio.Protocol, Http1Writer):
         if head.memory_bytes > LARGE_CALL_BYTES:
             if rejection := self._overload_response():
                 self._must_close = True
-                self.respond(rejection)
+                self._handler.reject(head, rejection, b"", self)
                 return
             self._request_bytes = head.memory_bytes
             self._update_reservation()
@@ -529,19 +527,15 @@ class Http1Connection(asyncio.Protocol, Http1Writer):
             route = self._overload_response() or route
             self._request_bytes = size
             self._update_reservation()
-        if type(route) is Response:
+        if type(route) is not Response:
+            self._submit(head, body)
+        elif route is _SKIPPED:
             self.respond(route)
         else:
-            self._submit(head, body)
+            self._handler.reject(head, route, body, self)
 
     def _overload_response(self) -> Response | None:
-        memory = self._limiter.memory
-        if self._flow.client.is_held_back and memory.rejects_large_request(
-            is_held_back=True, address=self.address
-        ):
-            return TOO_MANY_REQUESTS
-        response = self._handler.overload_response()
-        return None if response is None or memory.spares(self.address) else response
+        return self._handler.overload_response(self._limiter.memory, self._flow, self.address)
 
     def _submit(self, head: Head, body: bytes | BrokenBody) -> None:
         """Serves a request if its client's time slice and window allow it, or else queues it."""
@@ -551,15 +545,11 @@ class Http1Connection(asyncio.Protocol, Http1Writer):
             return
         started = clocks.monotonic()
         data = body if type(body) is bytes else b""
-        if cost := self._handler.cost(self._route, data):
-            lane = self._handler.lane(head, self._route, data)
-            queue = flow if lane == WRITE else flow.in_lane(lane)
-            self.ticket = ticket = queue.request(cost, started)
-            if ticket.is_waiting:
-                serve = self._handler.serve
-                start = partial(self._resume, serve, head, self._route, body, self)
-                ticket.wait(start, self._time_out)
-                return
+        self.ticket = ticket = self._handler.take_ticket(head, self._route, data, flow, started)
+        if ticket is not None and ticket.is_waiting:
+            start = partial(self._resume, self._handler.serve, head, self._route, body, self)
+            ticket.wait(start, self._time_out)
+            return
         self._handler.serve(head, self._route, body, self)
         flow.spend(clocks.monotonic() - started)
 
@@ -567,7 +557,7 @@ class Http1Connection(asyncio.Protocol, Http1Writer):
         """Closes the connection, so that a late response is not taken for the next request's."""
         self._must_close = True
         self._cancel()
-        self.respond(self._handler.timeout_response(self._route))
+        self._handler.time_out(self._head, self._route, self)
 
     def _resume(self, step: Callable[..., None], *arguments: object) -> None:
         """Continues with a request that has waited, unless it has been dropped."""

@@ -86,7 +86,8 @@ class DiscardingTransport(asyncio.Transport):
     """Replaces the transport of a client that has left. Closing it calls `on_lost` soon."""
 
     def __init__(self, lost: asyncio.BaseTransport, on_lost: Callable[[None], object]) -> None:
-        super().__init__({name: lost.get_extra_info(name) for name in ("peername", "sslcontext")})
+        names = ("peername", "sockname", "sslcontext")
+        super().__init__({name: lost.get_extra_info(name) for name in names})
         self._on_lost: Callable[[None], object] | None = on_lost
 
     def write(self, data: object) -> None:

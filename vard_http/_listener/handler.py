@@ -10,11 +10,10 @@ from typing import Any, Final, Protocol
 
 from vard_http._listener.body import BrokenBody, ReadPart
 from vard_http._listener.departure import RecordedDeparture
-from vard_http._listener.fairness import costs
-from vard_http._listener.fairness.lanes import WRITE, Lane
-from vard_http._listener.fairness.queues import Ticket
+from vard_http._listener.fairness.queues import Flow, Ticket
 from vard_http._listener.http1 import Head, parse_head
 from vard_http._listener.limits import ConnectionLimiter, UpgradedProtocol
+from vard_http._listener.memory import MemoryBudget
 from vard_http._listener.render import Cors, DateClock
 from vard_http._listener.responses import Response
 
@@ -50,19 +49,8 @@ Http2Factory = Callable[[ConnectionLimiter, "RequestHandler"], UpgradedProtocol]
 """Creates the protocol that takes over an HTTP/2 connection, which the limiter already counts."""
 
 
-class ResponseWriter(Protocol):
-    """Sends the response to one request: whole with `respond`, or with `begin`, `send`, `end`."""
-
-    address: str
-    """The client's IP address."""
-    peer_names: tuple[bytes, ...]
-    """The common names in the client's verified certificate."""
-    on_disconnect: Callable[[], object] | None
-    """A handler may set this to be called if the client leaves before the response ends."""
-    ticket: Ticket | None = None
-    """The request's place in its client's window, unless it is exempt."""
-    departure: RecordedDeparture
-    """Tells a write, which outlives its client, that the client has left."""
+class BodyWriter(Protocol):
+    """Sends the body of a streamed response that has begun."""
 
     @property
     def write_paused(self) -> bool:
@@ -83,20 +71,38 @@ class ResponseWriter(Protocol):
     async def drained(self) -> None:
         """Waits until the client has read most of the buffered bytes, or has disconnected."""
 
+    def send(self, part: bytes) -> None:
+        """Sends the next chunk, or a part of one after a ChunkStart."""
+
+    def end(self, part: bytes = b"") -> None:
+        """Ends the response, with `part` as its last chunk unless it is empty."""
+
     def abort(self) -> None:
         """Ends the response abruptly, by closing its connection or resetting its HTTP/2 stream."""
+
+
+class ResponseWriter(BodyWriter, Protocol):
+    """Sends the response to one request: whole with `respond`, or with `begin`, `send`, `end`."""
+
+    address: str
+    """The client's IP address."""
+    peer_names: tuple[bytes, ...]
+    """The common names in the client's verified certificate."""
+    on_disconnect: Callable[[], object] | None
+    """A handler may set this to be called if the client leaves before the response ends."""
+    ticket: Ticket | None = None
+    """The request's place in its client's window, unless it is exempt."""
+    departure: RecordedDeparture
+    """Tells a write, which outlives its client, that the client has left."""
+
+    def get_extra_info(self, name: str) -> Any:
+        """Returns what the connection's transport does, or None once that is closed."""
 
     def respond(self, response: Response) -> None:
         """Sends a complete response."""
 
-    def begin(self, block: bytes, *, cors: bool = True) -> None:
-        """Starts a streamed response with status 200 and the header lines in `block`."""
-
-    def send(self, part: bytes) -> None:
-        """Sends the next chunk of a streamed response, or a part of one after a ChunkStart."""
-
-    def end(self, part: bytes = b"") -> None:
-        """Ends a streamed response, with `part` as its last chunk unless it is empty."""
+    def begin(self, response: Response) -> None:
+        """Starts a streamed response with the status and the headers of `response`."""
 
 
 class RequestHandler(ABC):
@@ -106,6 +112,9 @@ class RequestHandler(ABC):
     and `serve`. With `client_cert_auth`, TLS client certificates identify users. An `http2_factory`
     replaces the default protocol for HTTP/2 connections, for example with one that adds gRPC.
     """
+
+    min_body_limit = 0
+    """This many bytes of any body are read, even if its route needs fewer or it is rejected."""
 
     def __init__(
         self,
@@ -159,25 +168,53 @@ class RequestHandler(ABC):
     def body_limit(self, head: Head, route: Any, /) -> int:
         """Returns how many bytes of the body are needed. The connection discards the rest."""
 
+    def body_capacity(self, head: Head, route: Any, /) -> int:
+        """Returns how many bytes of the body a server keeps.
+
+        That is one more than the limit, which lets the handler see that a body is too long.
+        """
+        needed = 0 if isinstance(route, Response) else self.body_limit(head, route)
+        limit = max(needed, self.min_body_limit)
+        return limit + 1 if limit else 0
+
+    def reject(
+        self, head: Head, response: Response, body: bytes | BrokenBody, writer: ResponseWriter, /
+    ) -> None:
+        """Sends the `response` that a rule or a limit has chosen in place of a route."""
+        writer.respond(response)
+
     @abstractmethod
     def serve(
         self, head: Head, route: Any, body: bytes | BrokenBody, writer: ResponseWriter, /
     ) -> None:
         """Responds to a complete request, immediately or later."""
 
-    def cost(self, route: Any, body: bytes | bytearray, /) -> float:
-        """Estimates the work of a request before it is served."""
-        return costs.EXEMPT
-
-    def lane(self, head: Head, route: Any, body: bytes | bytearray, /) -> Lane:
-        return WRITE
+    def take_ticket(
+        self, head: Head, route: Any, body: bytes | bytearray, flow: Flow, now: float, /
+    ) -> Ticket | None:
+        """Returns a request's place in its client's window, or None if it need not queue."""
+        return None
 
     def timeout_response(self, route: Any, /) -> Response:
         """Returns the response to a request whose wait for its turn has made it overdue."""
         return TIMED_OUT
 
-    def overload_response(self) -> Response | None:
+    def time_out(self, head: Head | None, route: Any, writer: ResponseWriter, /) -> None:
+        """Sends `timeout_response`. A request that has not started yet is rejected with it."""
+        response = self.timeout_response(route)
+        ticket = writer.ticket
+        if head is not None and ticket is not None and ticket.is_waiting:
+            ticket.release()
+            self.reject(head, response, b"", writer)
+        else:
+            writer.respond(response)
+
+    def overload_response(self, memory: MemoryBudget, flow: Flow, address: str) -> Response | None:
         """Returns the response to a large HTTP/1 request if memory is short. None serves it."""
+        if flow.client.is_held_back and memory.rejects_large_request(
+            is_held_back=True, address=address
+        ):
+            return TOO_MANY_REQUESTS
         return None
 
     def may_wait_forever(self, route: Any, /) -> bool:

@@ -108,6 +108,10 @@ class Head(msgspec.Struct):
     """The fast path applies to HTTP/1.1 with keep-alive, except for HEAD or an Expect header."""
     memory_bytes: int = 0
 
+    def with_target(self, target: bytes) -> Head:
+        """Returns the same head for another target of about the same length."""
+        return Head(self.method, target, self.minor, self.fields, self.is_simple, self.memory_bytes)
+
     @property
     def expects_continue(self) -> bool:
         """Returns whether the client waits for "100 Continue" before it sends the body."""
@@ -160,9 +164,9 @@ def parse_head(text: bytes) -> Head:
     return Head(method, target, minor, fields, is_simple, memory_bytes)
 
 
-def all_fields(fields: Fields) -> Iterable[tuple[bytes, bytes]]:
-    """Yields every header's name and value as sent, including repeated headers."""
-    for line in _unfold_lines(fields.block):
+def all_fields(block: bytes) -> Iterable[tuple[bytes, bytes]]:
+    """Yields every name and value of `Fields.block` as sent, including repeated headers."""
+    for line in _unfold_lines(block):
         name, _, value = line.partition(b":")
         if name:
             yield name, value.strip(b" \t")

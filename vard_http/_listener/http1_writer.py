@@ -9,7 +9,7 @@ import asyncio
 import enum
 from abc import abstractmethod
 from collections.abc import Callable, Iterable
-from typing import Final
+from typing import Any, Final
 
 from vard_http._listener.handler import (
     LARGE_WRITE_BYTES,
@@ -103,6 +103,9 @@ class Http1Writer(ResponseWriter):
     def disconnected(self) -> bool:
         return self._transport is None or self._transport.is_closing()
 
+    def get_extra_info(self, name: str) -> Any:
+        return None if self._transport is None else self._transport.get_extra_info(name)
+
     def abort(self) -> None:
         if self._transport is not None:
             # This tells `connection_lost` that it was not the client who left.
@@ -176,7 +179,7 @@ class Http1Writer(ResponseWriter):
             self._transport.write(self._skip_early_bytes(data) if self._early_bytes else data)
         self._finish()
 
-    def begin(self, block: bytes, *, cors: bool = True) -> None:
+    def begin(self, response: Response) -> None:
         if self.ticket is not None:
             self.ticket.release()
         head = self._head
@@ -186,10 +189,10 @@ class Http1Writer(ResponseWriter):
             self._cancel()
             return
         self._enter_stream()
-        cors_lines = self._handler.cors.header_lines(head.fields.origin) if cors else b""
+        cors = self._handler.cors.header_lines(head.fields.origin)
         date = self._handler.clock.date()
         keep_alive = head.fields.keep_alive and not self._must_close
-        start = render_stream(head, block, cors_lines, date, keep_alive=keep_alive)
+        start = render_stream(response, head, cors, date, keep_alive=keep_alive)
         if not transport.is_closing():
             transport.write(self._skip_early_bytes(start))
 

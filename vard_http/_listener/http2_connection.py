@@ -13,7 +13,7 @@ import asyncio
 from collections import OrderedDict, deque
 from collections.abc import Callable, Iterator
 from functools import partial
-from typing import Final, Protocol, cast
+from typing import Any, Final, Protocol, cast
 
 from vard_http._gocompat.host_port import join_host_port
 from vard_http._listener.addresses import remote_address
@@ -134,6 +134,10 @@ class Http2Connection(UpgradedProtocol):
         self.http2.limits_cancellations = lambda: (
             limiter.memory.abandoned.size > limiter.memory.limit // 2
         )
+
+    def get_extra_info(self, name: str) -> Any:
+        """Returns what the transport does, or None once that is closed."""
+        return None if self._transport is None else self._transport.get_extra_info(name)
 
     # The asyncio protocol.
 

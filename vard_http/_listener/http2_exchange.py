@@ -72,6 +72,8 @@ class ExchangeConnection(Protocol):
     @property
     def transport_backlog(self) -> int: ...
 
+    def get_extra_info(self, name: str) -> Any: ...
+
     def blocks(self, stream: Stream) -> bool: ...
 
     def flush_soon(self, size: int = 0) -> None: ...
@@ -162,9 +164,7 @@ class Http2Exchange:
         self._head = head
         self._route = route
         self._hold(head.memory_bytes, waits_for_client=False)
-        limit = 0 if isinstance(route, Response) else handler.body_limit(head, route)
-        # One byte beyond the limit lets the handler see that the body is too long.
-        self._body_capacity = limit + 1 if limit else 0
+        self._body_capacity = handler.body_capacity(head, route)
 
     def _expect_body(self) -> None:
         """Starts waiting for the body, unless the client would send one that is not needed."""
@@ -191,7 +191,7 @@ class Http2Exchange:
     def _serve_duplex(self) -> None:
         assert self._head is not None
         if self._held_bytes > LARGE_CALL_BYTES and self._is_memory_short():
-            self.respond(TOO_MANY_REQUESTS)
+            self._reject_for_memory()
             return
         self._input_arrived = asyncio.Event()
         self._handler.serve_duplex(self._head, self._route, self._read_part, self)
@@ -214,6 +214,12 @@ class Http2Exchange:
             is_held_back=self._connection.flow.client.is_held_back, address=self.address
         )
 
+    def _reject_for_memory(self) -> None:
+        assert self._head is not None
+        self._receiving = False
+        self._body.clear()
+        self._handler.reject(self._head, TOO_MANY_REQUESTS, b"", self)
+
     def receive(self, data: bytes) -> None:
         """Adds bytes to the body. Those beyond its capacity are discarded."""
         if not self._receiving:
@@ -230,7 +236,7 @@ class Http2Exchange:
         self._received_bytes += len(data)
         self._hold(len(kept), waits_for_client=True)
         if self._held_bytes > LARGE_CALL_BYTES and self._is_memory_short():
-            self.respond(TOO_MANY_REQUESTS)
+            self._reject_for_memory()
         elif self._stream.ended:
             pass  # `half_close` follows.
         elif len(self._body) == self._body_capacity and not self._ends_soon():
@@ -276,12 +282,12 @@ class Http2Exchange:
             self._is_postponed = True
             self._connection.postpone(self._stream, self._resubmit)
             return
-        needs_ticket = self.ticket is None and type(self._route) is not Response
-        if needs_ticket and (cost := self._handler.cost(self._route, self._body)):
+        if self.ticket is None and type(self._route) is not Response:
             assert self._head is not None
-            lane = self._handler.lane(self._head, self._route, self._body)
-            self.ticket = self._connection.flow.in_lane(lane).request(cost, clocks.monotonic())
-            if self.ticket.is_waiting:
+            flow = self._connection.flow
+            now = clocks.monotonic()
+            self.ticket = self._handler.take_ticket(self._head, self._route, self._body, flow, now)
+            if self.ticket is not None and self.ticket.is_waiting:
                 self.ticket.wait(self._submit, self._time_out)
                 return
         self._execute()
@@ -292,9 +298,10 @@ class Http2Exchange:
 
     def _time_out(self) -> None:
         cancel = self.on_disconnect
-        self.respond(self._handler.timeout_response(self._route))
+        self.on_disconnect = None
         if cancel is not None:
             cancel()
+        self._handler.time_out(self._head, self._route, self)
 
     def _release_ticket(self) -> None:
         if self.ticket is not None:
@@ -310,7 +317,7 @@ class Http2Exchange:
         self._body.clear()
         try:
             if type(self._route) is Response:
-                self.respond(self._route)
+                self._handler.reject(self._head, self._route, body, self)
             else:
                 self._handler.serve(self._head, self._route, body, self)
         except Exception:
@@ -334,6 +341,9 @@ class Http2Exchange:
     @property
     def disconnected(self) -> bool:
         return self._closed
+
+    def get_extra_info(self, name: str) -> Any:
+        return self._connection.get_extra_info(name)
 
     async def drained(self) -> None:
         stream = self._stream
@@ -397,11 +407,11 @@ class Http2Exchange:
             await asyncio.sleep(0)  # `drained` does not yield if the client keeps up.
         self.end()
 
-    def begin(self, block: bytes, *, cors: bool = True, status: int = 200) -> None:
+    def begin(self, response: Response) -> None:
         if not self._closed:
             self._awaits_response = False
             self._release_ticket()
-            fields = self._fields(status, block, cors=cors)
+            fields = self._fields(response.status, response.block, cors=response.cors)
             self._output.send_headers(self._stream, *fields, last=self._is_head_request)
             self._connection.flush_soon()
         if self._closed or self._is_head_request:

@@ -18,13 +18,7 @@ from vard_http._util import clocks
 CONTINUE: Final = b"HTTP/1.1 100 Continue\r\n\r\n"
 LAST_CHUNK: Final = b"0\r\n\r\n"
 
-_STATUS_LINES: Final = {
-    minor: {
-        status: b"HTTP/1.%d %d %b\r\n" % (minor, status, phrase)
-        for status, phrase in REASON_PHRASES.items()
-    }
-    for minor in (0, 1)
-}
+_SUCCESS_LINES: Final = {200: b"HTTP/1.1 200 OK\r\n", 201: b"HTTP/1.1 201 Created\r\n"}
 _CORS: Final = (
     b"Access-Control-Allow-Headers: accept, content-type, authorization\r\n"
     b"Access-Control-Allow-Methods: POST, GET, OPTIONS, PUT, DELETE\r\n"
@@ -103,7 +97,7 @@ def render(
     if not response.cors:
         cors = b""
     head_lines = (
-        _STATUS_LINES[minor][response.status],
+        _status_line(response, minor),
         cors,
         block,
         b"Date: %b\r\n" % date,
@@ -130,7 +124,7 @@ def render_success(response: SuccessResponse, cors: bytes, date: bytes) -> bytes
     else:
         framing = b"\r\nTransfer-Encoding: chunked\r\n\r\n"
         body = chunk(bytes(body)) + LAST_CHUNK
-    status_line = _STATUS_LINES[1][response.status]
+    status_line = _SUCCESS_LINES[response.status]
     return b"".join((status_line, cors, response.headers, b"Date: ", date, framing, body))
 
 
@@ -163,7 +157,9 @@ def _framing(
     return lines
 
 
-def render_stream(head: Head, block: bytes, cors: bytes, date: bytes, *, keep_alive: bool) -> bytes:
+def render_stream(
+    response: Response, head: Head, cors: bytes, date: bytes, *, keep_alive: bool
+) -> bytes:
     """Returns the status line and headers of a streamed response."""
     minor = min(head.minor, 1)
     framing = b""
@@ -171,4 +167,10 @@ def render_stream(head: Head, block: bytes, cors: bytes, date: bytes, *, keep_al
         framing = b"Transfer-Encoding: chunked\r\n"
         if not keep_alive:
             framing = _CLOSE + framing
-    return b"%b%b%bDate: %b\r\n%b\r\n" % (_STATUS_LINES[minor][200], cors, block, date, framing)
+    start = _status_line(response, minor) + (cors if response.cors else b"")
+    return b"%b%bDate: %b\r\n%b\r\n" % (start, response.block, date, framing)
+
+
+def _status_line(response: Response, minor: int) -> bytes:
+    reason = response.reason or REASON_PHRASES.get(response.status, b"")
+    return b"HTTP/1.%d %d %b\r\n" % (minor, response.status, reason)

@@ -68,6 +68,8 @@ class Response(msgspec.Struct):
     """True if `lines` ends by itself."""
     times_out: bool = False
     """True if `lines` holds on to old data, so that a client which stops reading is cut off."""
+    reason: bytes = b""
+    """Replaces the usual phrase after the status code."""
 
     @property
     def block(self) -> bytes:

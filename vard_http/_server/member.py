@@ -14,7 +14,7 @@ from functools import cached_property, partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, Self
 
-from vard_http._api.http.handler import ClientHandler, MakeHandler, serve_clients
+from vard_http._api.http.handler import ClientHandler, ConfigureApp, MakeHandler, serve_clients
 from vard_http._api.http.peers import PeerHandler
 from vard_http._api.http.service import Service
 from vard_http._api.v3.assembly import V3Api
@@ -111,8 +111,16 @@ class Member:
     peers: PeerHandler
     """Serves the HTTP endpoints of the peer ports."""
 
-    def __init__(self, config: Config, idle_bytes: int = USUAL_IDLE_BYTES) -> None:
+    def __init__(
+        self,
+        config: Config,
+        idle_bytes: int = USUAL_IDLE_BYTES,
+        *,
+        configure_app: ConfigureApp | None = None,
+    ) -> None:
+        """`configure_app` may extend the aiohttp application before that starts."""
         self.config = config
+        self._configure_app = configure_app
         self._idle_bytes = idle_bytes
         self.memory = memory_budget(config)
         self.sockets: dict[str, list[BoundSocket]] = {}
@@ -500,6 +508,7 @@ class Member:
 
     async def _serve_clients(self) -> None:
         """Serves HTTP and gRPC. They share the client ports, unless HTTP has ports of its own."""
+        self._make_handler = await self._start_application()
         limiter = ConnectionLimiter(
             self.service.limits.connections,
             memory=self.memory,
@@ -531,17 +540,19 @@ class Member:
             self.client_tls,
             limiter,
             http2_factory=self.v3.make_connection if with_grpc else None,
-            make_handler=await self._http_handler(),
+            make_handler=self._make_handler,
         )
         self._cleanup.push_async_callback(frontend.aclose)
 
-    async def _http_handler(self) -> MakeHandler:
+    async def _start_application(self) -> MakeHandler:
+        """Returns what passes the listener's HTTP requests to their handlers."""
         if self.config.http_server == "builtin":
             return ClientHandler
         # Without this import, a member starts 0.1 s sooner.
-        from vard_http._api.aiohttp_app.app import start_on_listener
+        from vard_http._api.aiohttp_app.app import run_on_listener
 
-        return await start_on_listener(self.service)
+        application = run_on_listener(self.service, self._configure_app)
+        return await self._cleanup.enter_async_context(application)
 
     async def _serve_grpc(self, sockets: Iterable[BoundSocket], limiter: ConnectionLimiter) -> None:
         """Serves nothing but gRPC on `sockets`."""

@@ -18,7 +18,7 @@ from vard_http._api.common.request import (
 )
 from vard_http._api.common.route_table import Handler, Route
 from vard_http._api.http.routing import check_body
-from vard_http._api.http.service import Service
+from vard_http._api.http.service import Service, serve_keys
 from vard_http._api.http.sites import CSRF_HEADER
 from vard_http._api.v2 import members
 from vard_http._api.v2.admin_access import require_administrator
@@ -164,10 +164,7 @@ async def relay(service: Service, request: Request) -> Response:
     path = request.path[len(PREFIX) :]
     relayed = msgspec.structs.replace(request, path=path)
     if service.v2 and (path == KEYS or path.startswith(KEYS + b"/")):
-        response = await service.v2_api.handle_keys_async(relayed)
-        if isinstance(response, Response):
-            return response
-        return message_response(400, "Use /ui/events to watch")
+        return await serve_keys(service, relayed)
     is_relayed = path.startswith((b"/v3/", members.PREFIX))
     route = service.internal_routes.find(request.method, path) if is_relayed else None
     if route is None:

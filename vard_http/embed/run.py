@@ -5,6 +5,7 @@ import socket
 from concurrent.futures import Future
 from pathlib import Path
 
+from vard_http._api.http.handler import ConfigureApp
 from vard_http._config import Config
 from vard_http._config.log.setup import embedded_log
 from vard_http._replica import StartError
@@ -24,8 +25,8 @@ class Run:
     must be called within the member's event loop.
     """
 
-    def __init__(self, config: Config) -> None:
-        self.member = Member(config)
+    def __init__(self, config: Config, configure_app: ConfigureApp | None = None) -> None:
+        self.member = Member(config, configure_app=configure_app)
         self.loaded = _uncancellable_future()
         """Completes when the member has bound its ports and opened its data directory.
 

@@ -6,7 +6,7 @@ from concurrent.futures import Future
 from contextlib import ExitStack
 from os import PathLike
 from pathlib import Path
-from typing import NamedTuple, Self, Unpack
+from typing import TYPE_CHECKING, NamedTuple, Self, Unpack
 
 import uvloop
 
@@ -20,6 +20,9 @@ from vard_http.embed.resources import release_at_exit, temporary_directory
 from vard_http.embed.run import Run
 from vard_http.embed.settings import Settings
 from vard_http.embed.threads import LoopThread, call_in_thread
+
+if TYPE_CHECKING:
+    from aiohttp import web
 
 
 class _RunInThread(NamedTuple):
@@ -45,6 +48,9 @@ class Server:
     `async with` statement instead. That makes `member` available, but a blocking call to the server
     from that loop would never return.
 
+    At each start, `configure_app` gets the aiohttp application of the server's own ports, and may
+    add middlewares, routes and signal handlers. These run on the server's event loop.
+
     Use the methods from one thread at a time. They block until they have taken effect.
     """
 
@@ -53,6 +59,7 @@ class Server:
         *,
         data_dir: str | PathLike[str] | None = None,
         shared_loop: bool = False,
+        configure_app: Callable[[web.Application], object] | None = None,
         **settings: Unpack[Settings],
     ) -> None:
         """Creates a server without starting it.
@@ -62,6 +69,9 @@ class Server:
         self._settings = format_settings(settings)
         if data_dir is not None:
             self._settings["data_dir"] = str(Path(data_dir).absolute())
+        if configure_app is not None and self._settings.get("http_server") == "builtin":
+            raise ValueError('configure_app needs http_server="aiohttp"')
+        self._configure_app = configure_app
         self._shared_loop = shared_loop
         self._resources = ExitStack()
         self._is_open = False
@@ -253,13 +263,13 @@ class Server:
 
     def _launch_in_thread(self) -> Run:
         self.stop()  # The previous run may have ended by itself, which leaves its thread idle.
-        run = Run(self._open())
+        run = Run(self._open(), self._configure_app)
         thread = LoopThread(f"vard-http {self.name}", uvloop.new_event_loop)
         self._in_thread = _RunInThread(run, thread, thread.submit(run.run()))
         return run
 
     def _launch_in_task(self) -> Run:
-        run = Run(self._open())
+        run = Run(self._open(), self._configure_app)
         self._in_task = _RunInTask(run, asyncio.create_task(run.run()))
         return run
 

@@ -209,7 +209,7 @@ async def test_a_head_request_gets_no_body(client):
     streamed = client.request("HEAD", "/slow")
     cancelled = asyncio.Event()
     client.writer.on_disconnect = cancelled.set
-    client.writer.begin(b"")
+    client.writer.begin(Response(200, ()))
     client.writer.send(b"abc")
     await cancelled.wait()
     assert await client.finished(streamed) is None
@@ -233,7 +233,7 @@ async def test_the_handler_is_notified_when_the_client_leaves(client, how):
 
 async def test_an_aborted_stream_is_reset_and_the_connection_stays(client):
     stream = client.request("GET", "/slow")
-    client.writer.begin(b"")
+    client.writer.begin(Response(200, ()))
     client.writer.abort()
     assert await client.finished(stream) == INTERNAL_ERROR
     assert await client.finished(client.request("GET", "/echo")) is None
@@ -242,7 +242,7 @@ async def test_an_aborted_stream_is_reset_and_the_connection_stays(client):
 async def test_a_streamed_response_waits_for_the_client(client):
     stream = client.request("GET", "/slow")
     writer = client.writer
-    writer.begin(b"")
+    writer.begin(Response(200, ()))
     writer.send(bytes(1 << 20))
     assert writer.write_paused
     drained = asyncio.ensure_future(writer.drained())

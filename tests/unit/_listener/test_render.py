@@ -164,7 +164,9 @@ def test_method_version_and_keep_alive_change_only_the_framing(response: Respons
 )
 def test_the_head_of_a_streamed_response(minor: int, keep_alive: bool, framing: bytes) -> None:
     request_head = head(b"GET", minor, keep_alive=keep_alive)
-    data = render_stream(request_head, b"X: y\r\n", CORS, DATE, keep_alive=keep_alive)
+    data = render_stream(
+        Response(200, b"X: y\r\n"), request_head, CORS, DATE, keep_alive=keep_alive
+    )
     start = b"HTTP/1.%d 200 OK\r\n" % min(minor, 1)
     assert data == start + CORS + b"X: y\r\n" + DATED + framing + b"\r\n"
 

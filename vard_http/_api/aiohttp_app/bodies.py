@@ -1,12 +1,19 @@
-"""Recovers the body of a request that another program's server and middlewares have seen first.
+"""Recovers the body of a request that middlewares have seen first.
 
 `request.content` can be read only once. A body that lacks a part would still be a valid request,
 with a shorter value or without its condition, so the body is either whole or rejected.
 """
 
-from aiohttp import web
+from contextlib import suppress
+from typing import Final
+
+from aiohttp import StreamReader, web
+from aiohttp.http import HttpProcessingError
 
 from vard_http._api.common.request import Response, message_response
+from vard_http._listener.body import BrokenBodyError, ReadPart
+
+FRAMING_ERRORS: Final = (web.RequestPayloadError, HttpProcessingError)
 
 
 class UnusableBodyError(Exception):
@@ -39,6 +46,30 @@ async def take_arrived(request: web.Request) -> bytes:
     return arrived
 
 
+async def open_duplex_body(request: web.Request) -> ReadPart:
+    """Returns the reader for the body of a duplex request. Raises UnusableBodyError."""
+    arrived = b""
+    with suppress(*FRAMING_ERRORS, ConnectionError, BrokenBodyError):  # A read raises it again.
+        arrived = await take_arrived(request)
+    content = request.content
+
+    async def read_next() -> bytes:
+        nonlocal arrived
+        part, arrived = arrived, b""
+        return part or await _read_part(content)
+
+    return read_next
+
+
+async def _read_part(content: StreamReader) -> bytes:
+    """Returns the next part of a duplex request's body. Raises BrokenBodyError."""
+    try:
+        return await content.readany()
+    except (*FRAMING_ERRORS, ConnectionError):
+        # aiohttp's own message may quote the input.
+        raise BrokenBodyError("malformed chunked encoding") from None
+
+
 def _decompressed() -> Response:
     text = (
         "The server that mounts this API has decompressed the request body, and cannot tell"
@@ -49,7 +80,7 @@ def _decompressed() -> Response:
 
 def _consumed() -> Response:
     text = (
-        "A middleware of the application that mounts this API has consumed the request body,"
-        " or a part of it. It must use request.read(), which keeps the body"
+        "A middleware has consumed the request body, or a part of it."
+        " It must use request.read(), which keeps the body"
     )
     return message_response(500, text)

@@ -1,51 +1,38 @@
-"""Lets an aiohttp handler use the fast paths, which deliver their responses to a callback."""
+"""Lets an aiohttp handler await the fast paths, which deliver their responses to a callback."""
 
 import asyncio
+from collections.abc import Callable
 
-from aiohttp import web
-
-from vard_http._api.aiohttp_app.io import respond
-from vard_http._api.common.request import Request, Response
-from vard_http._api.common.route_table import Shortcut
-from vard_http._api.http.streaming import is_streamed
-from vard_http._listener.charges import Charge
+from vard_http._api.aiohttp_app.exchange import Exchange
+from vard_http._api.common.request import Response
+from vard_http._api.http.streaming import discard_body
 
 
 class Outcome[T]:
     """Receives one value through `set`. A value that comes at once needs no future."""
 
     value: T | None = None
-    charge: Charge | None = None
-    """Counts an abandoned request's memory for as long as the store still holds the callback."""
     _future: asyncio.Future[T] | None = None
+    _client: object = None
 
     def set(self, value: T) -> None:
         self.value = value
-        if self._future is not None and not self._future.cancelled():
-            self._future.set_result(value)
+        future = self._future
+        if future is not None and not future.cancelled():
+            future.set_result(value)
 
-    def wait(self) -> asyncio.Future[T]:
-        """Returns a future for a value that has not come yet."""
+    async def wait(self, exchange: Exchange, cancel: Callable[[], object] | None = None) -> T:
+        """Returns a value that has not come yet. `cancel` is called if the handler is cancelled."""
+        exchange.body = b""  # The request's value is in its log entry now.
         self._future = asyncio.get_running_loop().create_future()
-        return self._future
-
-    @property
-    def disconnected(self) -> bool:
-        """Returns whether the handler was cancelled while it waited."""
-        return self._future is not None and self._future.cancelled()
-
-
-async def try_shortcut(shortcut: Shortcut, request: web.Request, call: Request) -> Response | None:
-    """Returns the response of a route's shortcut, or None if that leaves it to the handler."""
-    outcome: Outcome[Response] = Outcome()
-    cancel = shortcut(call, outcome.set)
-    if cancel is None:
-        return None
-    try:
-        return await outcome.wait()
-    except asyncio.CancelledError:
-        cancel()
-        await asyncio.sleep(0)  # A response that was already complete arrives now.
-        if outcome.value is not None and is_streamed(outcome.value):
-            await respond(request, outcome.value)  # Only that releases the source of its body.
-        raise
+        try:
+            return await self._future
+        except asyncio.CancelledError:
+            # The client has the charge for an abandoned request, which lasts while `set` is queued.
+            self._client = exchange.client
+            if cancel is not None:
+                cancel()
+                await asyncio.sleep(0)  # A response that was already complete arrives now.
+            if isinstance(self.value, Response):
+                await discard_body(exchange.service, self.value)
+            raise

@@ -1,8 +1,8 @@
 """Connects the HTTP API to the member's listener, which is in _listener/.
 
-It applies the rules of routing.py, and tells the listener what a request costs. Requests for
-/v2/keys take a fast path that needs no task, because they are frequent. So do those that a route's
-`shortcut` accepts.
+`ClientHandler` applies the rules of routing.py, and tells a server how much of a body to read and
+when a request may start. The aiohttp application asks it too. Its method `serve` is the way of
+--http-server=builtin, on which a request for /v2/keys or for a route's `shortcut` needs no task.
 """
 
 import re
@@ -11,30 +11,32 @@ from contextlib import AsyncExitStack
 from functools import partial
 from typing import Any, Final
 
-from vard_http._api.common.request import Credentials, Request, Response, message_response
+from vard_http._api.common.request import Credentials, Request, Response
 from vard_http._api.common.route_table import Route
 from vard_http._api.http import routing
+from vard_http._api.http.calls import Body, call_route, credentials_of, request_of, run_websocket
 from vard_http._api.http.routing import Match
 from vard_http._api.http.service import Service, serve_keys
 from vard_http._api.http.sites import Reach, plain_reach
-from vard_http._api.http.streaming import is_streamed, send_stream
+from vard_http._api.http.streaming import is_finite, is_streamed, send_body
 from vard_http._api.v2.execution import StartWatch
-from vard_http._api.v2.keys import Get, KeysRequest, Watch, parse_keys_head
-from vard_http._api.v2.keys_handler import start_watch
+from vard_http._api.v2.keys import PREFIX, Get, KeysRequest, Watch, parse_keys_head
+from vard_http._api.v2.watches import open_watch
 from vard_http._gocompat.urls import UrlError
 from vard_http._listener import (
     BadRequest,
-    BrokenBody,
     ConnectionLimiter,
     Head,
     Http1Connection,
+    MemoryBudget,
     RequestHandler,
     ResponseWriter,
 )
 from vard_http._listener.body import ReadPart
 from vard_http._listener.departure import is_write
 from vard_http._listener.fairness import costs
-from vard_http._listener.fairness.lanes import QUORUM_READ, WRITE, Lane, http_lane
+from vard_http._listener.fairness.lanes import QUORUM_READ, http_lane
+from vard_http._listener.fairness.queues import Flow, Ticket
 from vard_http._listener.handler import (
     MAX_CACHED_HEAD_BYTES,
     TOO_MANY_REQUESTS,
@@ -43,10 +45,10 @@ from vard_http._listener.handler import (
 )
 from vard_http._listener.listeners import BoundSocket, serve
 from vard_http._listener.tls import TlsContexts
-from vard_http._listener.websocket import accept_headers, wants_websocket
+from vard_http._listener.websocket import wants_websocket
 
-Body = bytes | BrokenBody | ReadPart
-"""A duplex request has a function that reads its body."""
+type Destination = KeysRequest | Match | Response
+"""A request is for /v2/keys or for another route, or else a rule has chosen its response."""
 
 _PLAIN_KEY: Final = re.compile(rb"([A-Z]+ /v2/keys)((?:/(?!\.)[^\0- \x7f%/?]+)+)(?=[ ?])")
 """Matches the start of a request for a key that needs neither decoding nor cleaning."""
@@ -76,7 +78,7 @@ class ClientHandler(RequestHandler):
         )
         self._service = service
         self._plain = plain
-        self._resolve = routing.resolve_monitoring if monitoring else routing.resolve_client
+        self._is_monitoring = monitoring
 
     def parse_and_route(self, raw: bytes, secure: bool) -> Routed:
         """Also caches the same request for the root, from which that for any key follows."""
@@ -85,7 +87,8 @@ class ClientHandler(RequestHandler):
         head, route = super().parse_and_route(raw, secure)
         is_cached = type(route) is KeysRequest and raw in self.head_cache[secure]
         if is_cached and (plain := _PLAIN_KEY.match(raw)):
-            self.remember(plain[1] + raw[plain.end() :], secure, (head, route.for_key(b"")))
+            root = head.with_target(PREFIX + head.target[len(PREFIX) + len(plain[2]) :])
+            self.remember(plain[1] + raw[plain.end() :], secure, (root, route.for_key(b"")))
         return head, route
 
     def route_like_cached(self, raw: bytes, secure: bool) -> Routed | None:
@@ -96,46 +99,64 @@ class ClientHandler(RequestHandler):
         root = self.head_cache[secure].get(plain[1] + raw[plain.end() :])
         if root is None or type(root[1]) is not KeysRequest:
             return None
-        routed = root[0], root[1].for_key(plain[2])
+        head, route = root
+        route = route.for_key(plain[2])
+        routed = head.with_target(route.path + head.target[len(PREFIX) :]), route
         self.remember(raw, secure, routed)
         return routed
 
-    def find_route(self, head: Head, *, secure: bool) -> Response | KeysRequest | Match:
-        reach = Reach.TLS if secure else self._plain
+    def find_route(self, head: Head, *, secure: bool) -> Destination:
         try:
-            match = self._resolve(
-                self._service, head.method, head.target, head.fields.headers, reach
-            )
+            return self.destination_of(head, Reach.TLS if secure else self._plain)
         except UrlError as error:
             raise BadRequest("400 Bad Request") from error
+
+    def destination_of(self, head: Head, reach: Reach, prefix: bytes = b"") -> Destination:
+        """Applies the rules to a request for the API at `prefix`. Raises UrlError."""
+        request = (self._service, head.method, head.target, head.fields.headers, reach)
+        if self._is_monitoring:
+            return routing.resolve_monitoring(*request)
+        match = routing.resolve_client(*request, prefix)
         if type(match) is Match and match.route.handler is serve_keys:
             return parse_keys_head(head.method, match.path, match.query, head.fields.content_type)
         return match
 
-    def body_limit(self, head: Head, match: KeysRequest | Match) -> int:
+    def route_of(self, match: KeysRequest | Match) -> Route:
         route = match.route if isinstance(match, Match) else self._service.keys_route
         assert route is not None
-        return routing.body_limit(route, head.method, head.fields.content_type)
+        return route
 
-    def cost(self, match: KeysRequest | Match, body: bytes | bytearray) -> float:
+    def body_limit(self, head: Head, match: KeysRequest | Match) -> int:
+        return routing.body_limit(self.route_of(match), head.method, head.fields.content_type)
+
+    def take_ticket(
+        self,
+        head: Head,
+        match: KeysRequest | Match,
+        body: bytes | bytearray,
+        flow: Flow,
+        now: float,
+    ) -> Ticket | None:
         if not isinstance(match, KeysRequest):
-            return match.route.cost(body)
+            cost = match.route.cost(body)
+            if cost == costs.EXEMPT:
+                return None
+            lane = http_lane(head.method, match.path, match.query, body)
+            return flow.in_lane(lane).request(cost, now)
         read = match.read
-        if read is None or (type(read) is Get and read.quorum):
-            return costs.REQUEST + (len(body) + len(match.query)) * costs.PER_BYTE
-        return costs.EXEMPT  # A local read or a watch leaves no work for Raft.
-
-    def lane(self, head: Head, match: KeysRequest | Match, body: bytes | bytearray) -> Lane:
-        if isinstance(match, KeysRequest):
-            return WRITE if match.read is None else QUORUM_READ
-        return http_lane(head.method, match.path, match.query, body)
+        if read is not None:
+            if not (type(read) is Get and read.quorum):
+                return None  # A local read or a watch leaves no work for Raft.
+            flow = flow.in_lane(QUORUM_READ)
+        return flow.request(costs.REQUEST + (len(body) + len(match.query)) * costs.PER_BYTE, now)
 
     def timeout_response(self, match: KeysRequest | Match) -> Response:
-        route = match.route if isinstance(match, Match) else self._service.keys_route
-        return self._service.timeout_response(route)
+        return self._service.timeout_response(self.route_of(match))
 
-    def overload_response(self) -> Response | None:
-        return TOO_MANY_REQUESTS if self._service.memory.saturated else None
+    def overload_response(self, memory: MemoryBudget, flow: Flow, address: str) -> Response | None:
+        if self._service.memory.saturated and not memory.spares(address):
+            return TOO_MANY_REQUESTS
+        return super().overload_response(memory, flow, address)
 
     def may_wait_forever(self, match: object) -> bool:
         return isinstance(match, Match) and match.route.may_wait_forever
@@ -154,58 +175,36 @@ class ClientHandler(RequestHandler):
     def serve(
         self, head: Head, match: KeysRequest | Match, body: Body, writer: ResponseWriter
     ) -> None:
-        """Serves a request directly. By default, a subclass leaves that to aiohttp's router."""
+        """Serves a request directly. By default, a subclass passes it to the application."""
+        credentials = credentials_of(head, writer)
         if isinstance(match, KeysRequest):
-            self.serve_keys(head, match, body, writer)
-        else:
-            self.serve_route(match.route, head, match, body, writer)
-
-    def serve_keys(self, head: Head, match: KeysRequest, body: Any, writer: ResponseWriter) -> None:
-        """Reads, writes or watches a key of /v2/keys."""
-        v2_api = self._service.v2_api
-        fields = head.fields
-        credentials = Credentials(
-            fields.authorization, writer.peer_names, writer.address, fields.agent
-        )
-        watch: StartWatch = _no_watch
-        if type(match.read) is Watch:
-            watch = partial(start_watch, v2_api, credentials=credentials, writer=writer)
-        v2_api.handle_keys(match, body, credentials, writer.respond, watch, writer)
-
-    def serve_route(
-        self, route: Route, head: Head, match: Match, body: Body, writer: ResponseWriter
-    ) -> None:
-        """Calls the shortcut or the handler of any other route."""
-        read_part = None
-        if isinstance(body, BrokenBody):
-            if self.body_limit(head, match):
-                # v3 would execute an empty body as a request with default fields.
-                writer.respond(message_response(400, f"failed to read request body: {body.error}"))
-                return
-            body = b""
-        elif not isinstance(body, bytes):
-            read_part, body = body, b""
-        request = Request(
-            head.method,
-            match.path,
-            match.query,
-            head.fields.headers,
-            body,
-            writer.peer_names,
-            writer.address,
-            read_part=read_part,
-            ticket=writer.ticket,
-            departure=writer.departure,
-        )
-        if (
-            route.shortcut is not None
-            and read_part is None
-            and len(body) <= route.max_body
-            and (cancel := route.shortcut(request, partial(self._send, writer)))
-        ):
+            self._serve_keys(match, body, credentials, writer)
+            return
+        route = match.route
+        request = request_of(head, match, body, credentials, writer)
+        if isinstance(request, Response):
+            writer.respond(request)
+        elif route.shortcut and (cancel := route.shortcut(request, partial(self._send, writer))):
             writer.on_disconnect = cancel
         else:
             self.spawn(self._call_endpoint(head, route, request, writer), writer)
+
+    def _serve_keys(
+        self, match: KeysRequest, body: Any, credentials: Credentials, writer: ResponseWriter
+    ) -> None:
+        watch: StartWatch = _no_watch
+        if type(match.read) is Watch:
+            watch = partial(self._start_watch, credentials, writer)
+        self._service.v2_api.handle_keys(match, body, credentials, writer.respond, watch, writer)
+
+    def _start_watch(self, credentials: Credentials, writer: ResponseWriter, watch: Watch) -> None:
+        events = open_watch(self._service.v2_api, watch, credentials)
+        if isinstance(events, Response):
+            writer.respond(events)
+            return
+        writer.on_disconnect = events.cancel
+        writer.begin(Response(200, events.headers))
+        events.begin(writer)
 
     def _send(self, writer: ResponseWriter, response: Response) -> None:
         """Sends the response of a shortcut."""
@@ -215,49 +214,41 @@ class ClientHandler(RequestHandler):
             writer.respond(response)
 
     def stream(self, response: Response, writer: ResponseWriter) -> None:
-        self.spawn(send_stream(self._service, response, writer), writer)
+        self.spawn(self._stream(response, writer), writer)
         # A task that is cancelled before its start would not release the body's source.
         writer.on_disconnect = None
+
+    async def _stream(self, response: Response, writer: ResponseWriter) -> None:
+        if is_finite(response):
+            writer.on_disconnect = None
+        writer.begin(response)
+        await send_body(self._service, response, writer)
 
     async def _call_endpoint(
         self, head: Head, route: Route, request: Request, writer: ResponseWriter
     ) -> None:
-        """Calls the route's handler and sends its response, or a 500 if it raises."""
+        """Calls the route's handler and sends its response, or upgrades to a WebSocket."""
         if (
             route.websocket is not None
             and wants_websocket(head.method, request.headers)
             and isinstance(writer, Http1Connection)  # HTTP/2 has no upgrades.
         ):
-            await self._serve_websocket(route, request, writer, head.memory_bytes)
-            return
-        try:
-            rejection = routing.check_body(route, head.method, request.body)
-            response = rejection or await route.call(self._service, request)
-        except Exception:
-            response = routing.unexpected_error(self._service)
+            response = await routing.answer_handshake(self._service, route, request)
+            if response.status == 101:
+                await run_websocket(writer, response.pairs, route, request, head.memory_bytes)
+                return
+        else:
+            response = await call_route(self._service, route, request)
         if is_streamed(response):
-            await send_stream(self._service, response, writer)
+            await self._stream(response, writer)
         else:
             writer.respond(response)
 
-    async def _serve_websocket(
-        self, route: Route, request: Request, connection: Http1Connection, head_bytes: int
-    ) -> None:
-        """Upgrades the connection and runs the route's WebSocket handler, unless it is rejected."""
-        # Few members ever serve a WebSocket, so wsproto is not imported at start-up.
-        from vard_http._listener.websocket_connection import WebSocketConnection
 
-        assert route.websocket is not None
-        if rejection := await routing.check_websocket(self._service, route, request):
-            connection.respond(rejection)
-            return
-        socket = WebSocketConnection(connection.limiter, route.max_body, head_bytes)
-        headers = accept_headers(request.headers, routing.subprotocol_of(request.headers))
-        if connection.switch_protocols(headers, socket):
-            await socket.serve(partial(route.websocket, request))
+type MakeHandler = Callable[..., ClientHandler]
 
-
-MakeHandler = Callable[..., ClientHandler]
+type ConfigureApp = Callable[[Any], object]
+"""Extends a `web.Application`. That type is not named, because aiohttp is imported late."""
 
 
 async def serve_clients(

@@ -11,6 +11,7 @@ from typing import Final
 import msgspec
 
 from vard_http._api.common.request import (
+    TEXT,
     TOO_LARGE,
     Request,
     Response,
@@ -45,6 +46,10 @@ class Match(msgspec.Struct, frozen=True):
 
 
 GENERAL_OPTIONS: Final = Response(200, ((b"Content-Length", b"0"),), cors=False)
+BAD_REQUEST: Final = Response(
+    400, ((b"Content-Type", TEXT),), b"400 Bad Request", cors=False, close=True
+)
+"""Go's server responds like this to a request that it cannot parse."""
 BAD_ASTERISK: Final = Response(400, ((b"Connection", b"close"),), close=True)
 
 BEARER: Final = b"Bearer"
@@ -153,17 +158,14 @@ def check_body(route: Route, method: bytes, body: bytes) -> Response | None:
     return None
 
 
-async def check_websocket(service: Service, route: Route, request: Request) -> Response | None:
-    """Runs the route's guard on a request for a WebSocket, and then checks the handshake."""
-    rejection = await route.guard(service, request) if route.guard is not None else None
-    return rejection or check_upgrade(request.headers)
-
-
-def check_upgrade(headers: Mapping[bytes, bytes]) -> Response | None:
-    """Rejects an invalid WebSocket handshake."""
+async def answer_handshake(service: Service, route: Route, request: Request) -> Response:
+    """Returns the 101 that accepts a WebSocket, unless the guard or the handshake rejects it."""
+    if route.guard is not None and (rejection := await route.guard(service, request)):
+        return rejection
+    headers = request.headers
     if reason := websocket.handshake_error(headers):
         return plain_error(400, reason, (b"Sec-WebSocket-Version", websocket.VERSION))
-    return None
+    return Response(101, websocket.accept_headers(headers, subprotocol_of(headers)), cors=False)
 
 
 def subprotocol_of(headers: Mapping[bytes, bytes]) -> bytes | None:

@@ -5,14 +5,13 @@ from collections.abc import Awaitable, Callable, Iterable
 from typing import TYPE_CHECKING, Final
 
 from vard_http._api.common.accounting.recorder import Accounting
-from vard_http._api.common.request import Request, Response
+from vard_http._api.common.request import Request, Response, message_response
 from vard_http._api.common.route_table import Route, RouteTable
 from vard_http._api.http.sites import SitePolicy
 from vard_http._api.v2.authorizer import KeysAuthorizer, TokenResolver
 from vard_http._api.v2.backend import Backend
 from vard_http._api.v2.execution import ClientLimits
 from vard_http._api.v2.keys import PREFIX as KEYS_PREFIX
-from vard_http._api.v2.keys_handler import keys
 from vard_http._api.v2.service import V2Service
 from vard_http._listener import DateClock, MemoryBudget
 from vard_http._listener.fairness.scheduler import FairScheduler
@@ -119,5 +118,13 @@ def on_v2[T](
     return lambda service, request: handler(service.v2_api, request)
 
 
-serve_keys: Final = on_v2(keys)
-"""The servers recognize the route of /v2/keys by this handler."""
+async def serve_keys(service: Service, request: Request) -> Response:
+    """Reads or writes a key for a request that the web UI relays.
+
+    The servers recognize the route of /v2/keys by this handler. They have one of their own for it,
+    which is faster and also serves watches.
+    """
+    response = await service.v2_api.handle_keys_async(request)
+    if isinstance(response, Response):
+        return response
+    return message_response(400, "Use /ui/events to watch")

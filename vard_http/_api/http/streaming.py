@@ -2,13 +2,13 @@
 
 import asyncio
 from collections.abc import AsyncGenerator, Generator
-from contextlib import aclosing
+from contextlib import aclosing, suppress
 from functools import partial
 from typing import Final
 
 from vard_http._api.common.scans import read_when_storage_idle
 from vard_http._api.http.service import Service
-from vard_http._listener import ResponseWriter
+from vard_http._listener.handler import BodyWriter
 from vard_http._listener.responses import Response
 from vard_http._util.logger import Logger
 
@@ -23,9 +23,9 @@ def is_streamed(response: Response) -> bool:
     return response.lines is not None or response.parts is not None
 
 
-def send_timeout_seconds(response: Response) -> float | None:
-    """Returns how long a server waits for the client to read a chunk. None means forever."""
-    return SEND_TIMEOUT_SECONDS if response.times_out or response.parts is not None else None
+def is_finite(response: Response) -> bool:
+    """Returns whether a streamed body ends by itself. A client that half-closes still gets it."""
+    return response.finite or response.parts is not None
 
 
 async def chunks_of(service: Service, response: Response) -> AsyncGenerator[bytes]:
@@ -50,17 +50,23 @@ async def chunks_of(service: Service, response: Response) -> AsyncGenerator[byte
                 await response.lines.aclose()
 
 
-async def send_stream(service: Service, response: Response, writer: ResponseWriter) -> None:
-    """Sends a streamed response through the member's listener, as fast as the client reads it.
+async def discard_body(service: Service, response: Response) -> None:
+    """Releases the source of a body that will not be sent.
+
+    A generator cleans up only once it has started, so this takes its first chunk.
+    """
+    with suppress(Exception):  # Nobody wants the body any more.
+        async with aclosing(chunks_of(service, response)) as chunks:
+            await anext(chunks, None)
+
+
+async def send_body(service: Service, response: Response, writer: BodyWriter) -> None:
+    """Sends the body of a streamed response, on any server, as fast as the client reads it.
 
     If the body fails, the connection is aborted, so that the client cannot mistake the body for a
     complete one.
     """
-    if response.finite or response.parts is not None:
-        # A client that half-closes its connection still gets the whole body.
-        writer.on_disconnect = None
-    writer.begin(response.block, cors=response.cors)
-    timeout = send_timeout_seconds(response)
+    timeout = SEND_TIMEOUT_SECONDS if response.times_out or response.parts is not None else None
     try:
         async with aclosing(chunks_of(service, response)) as chunks:
             async for chunk in chunks:

@@ -9,8 +9,8 @@ import msgspec
 
 from vard_http._api.common.accounting.model import MAX_KEY_BYTES, Api, Client, Scope
 from vard_http._api.http.service import Service
-from vard_http._api.v2.keys_handler import EventStream
 from vard_http._api.v2.metering import range_of
+from vard_http._api.v2.watches import EventStream
 from vard_http._api.v3.rpc.metering import client_of
 from vard_http._api.v3.services.watch import WatchCall
 from vard_http._monitoring.reports.messages import WatcherGroup

@@ -212,7 +212,7 @@ def _forwarded(url: str, head: Head, body: bytes, client: str) -> Request:
         method,
         url,
         _forwarded_target(head.target),
-        request_headers(all_fields(head.fields), client),
+        request_headers(all_fields(head.fields.block), client),
         body if body or method not in ("GET", "HEAD") else None,
         repeatable=method in _REPEATABLE_METHODS,
     )

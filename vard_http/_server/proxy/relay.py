@@ -7,6 +7,7 @@ from vard_http._listener import (
     Cors,
     Head,
     ResponseWriter,
+    responses,
 )
 from vard_http._listener.http1_writer import Http1Writer
 from vard_http._listener.http2_exchange import Http2Exchange
@@ -38,7 +39,7 @@ async def relay(head: Head, response: Response, cors: Cors, writer: ResponseWrit
 
 
 async def _relay_http2(response: Response, lines: bytes, writer: Http2Exchange) -> None:
-    writer.begin(lines, cors=False, status=response.status)
+    writer.begin(responses.Response(response.status, lines, cors=False))
     size = 0
     while data := await _read_some(response):
         size += len(data)

@@ -17,6 +17,8 @@ from vard_http.httpapi import create_app
 BUILTIN = "builtin"
 AIOHTTP = "aiohttp"
 """These two are the values of --http-server."""
+EXTENDED = "extended"
+"""The member's listener runs the application with a middleware that looks at everything."""
 APP = "app"
 """pytest-aiohttp serves the application."""
 MOUNTED = "mounted"
@@ -48,31 +50,50 @@ class Api:
         return await response.json()
 
 
+@web.middleware
+async def look(request, handler):
+    assert request.url.path == request.path
+    response = await handler(request)
+    assert "X-Unknown" not in response.headers
+    return response
+
+
+def with_middlewares(*middlewares: Middleware):
+    return lambda app: app.middlewares.extend(middlewares)
+
+
 @contextlib.asynccontextmanager
-async def serving(kind: str, aiohttp_client: AiohttpClient, **settings) -> AsyncIterator[Api]:
-    """Yields the API of a new member that has `settings`."""
-    http_server = AIOHTTP if kind == AIOHTTP else BUILTIN
+async def serving(
+    kind: str, aiohttp_client: AiohttpClient, configure=None, **settings
+) -> AsyncIterator[Api]:
+    """Yields the API of a new member that has `settings`. `configure` gets its application."""
+    if kind == EXTENDED:
+        settings["configure_app"] = configure or with_middlewares(look)
+    http_server = AIOHTTP if kind in (AIOHTTP, EXTENDED) else BUILTIN
     server = Server(
         shared_loop=True, enable_v2=True, bcrypt_cost=4, http_server=http_server, **settings
     )
     async with server, aiohttp.ClientSession() as session:
         member = server.member
+        app = create_app(member) if kind in (APP, MOUNTED) else None
+        if app is not None and configure is not None:
+            configure(app)
         if kind == APP:
-            client = await aiohttp_client(create_app(member))
+            client = await aiohttp_client(app)
             yield Api(member, client.session, client.make_url("/").origin())
             await client.close()
         elif kind == MOUNTED:
-            async with mounted(member) as origin:
+            async with mounted(member, app=app) as origin:
                 yield Api(member, session, origin, PREFIX)
         else:
             yield Api(member, session, URL(server.endpoint))
 
 
 @contextlib.asynccontextmanager
-async def mounted(member: Member, *middlewares: Middleware) -> AsyncIterator[URL]:
+async def mounted(member: Member, *middlewares: Middleware, app=None) -> AsyncIterator[URL]:
     """Serves an application that has the member's API below PREFIX, and yields its origin."""
     host = web.Application(middlewares=middlewares)
-    host.add_subapp(PREFIX, create_app(member))
+    host.add_subapp(PREFIX, app or create_app(member))
     runner = web.AppRunner(host)
     await runner.setup()
     try:

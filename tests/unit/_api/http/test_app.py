@@ -14,15 +14,15 @@ from tests.unit._api.http.serving import (
     AIOHTTP,
     APP,
     BUILTIN,
+    EXTENDED,
     MOUNTED,
     PREFIX,
     mounted,
     serving,
 )
-from vard_http._api.aiohttp_app import requests as aiohttp_requests
-from vard_http._api.common.request import Request
+from vard_http._api.aiohttp_app.mounted import requests as aiohttp_requests
 from vard_http._api.v2.keys import MAX_FORM_BYTES
-from vard_http._api.v2.keys_handler import MAX_BACKLOG_EVENTS, keys
+from vard_http._api.v2.watches import MAX_BACKLOG_EVENTS
 from vard_http._listener.handler import WRITE_SLICE_BYTES
 from vard_http.embed import Server
 from vard_http.httpapi import create_app
@@ -30,7 +30,7 @@ from vard_http.httpapi import create_app
 KEY = "/v2/keys/k"
 ROOT = {"Authorization": "Basic " + b64encode(b"root:secret").decode()}
 
-every_server = pytest.mark.parametrize("kind", [BUILTIN, AIOHTTP, APP, MOUNTED])
+every_server = pytest.mark.parametrize("kind", [BUILTIN, AIOHTTP, EXTENDED, APP, MOUNTED])
 
 
 @pytest.fixture(autouse=True)
@@ -82,6 +82,7 @@ async def test_v3_streams_and_large_bodies(kind, aiohttp_client):
         await api.request("PUT", KEY, data={"value": value})
         assert (await (await api.request("GET", KEY)).json())["node"]["value"] == value
         assert len(await (await api.request("GET", "/vard/backup")).read()) > 100
+        watch.close()
         await until(lambda: api.member.memory.used_bytes == 0)
 
 
@@ -178,18 +179,21 @@ async def test_a_stopped_member_ends_its_watches_and_rejects_requests(aiohttp_cl
     assert (await client.get(KEY)).status == 503
 
 
-async def test_a_stream_drops_the_watcher_of_a_client_that_does_not_read(aiohttp_client):
-    async with serving(APP, aiohttp_client) as api:
-        service = api.member.service
-        watch = Request(b"GET", KEY.encode(), b"wait=true&stream=true", {}, b"")
-        lines = (await keys(service.v2_api, watch)).lines
-        service.v2_api.store.set(b"/1/k", b"v", now=1)
-        await anext(lines)
-        for _ in range(MAX_BACKLOG_EVENTS):
-            service.v2_api.store.set(b"/1/k", b"v", now=1)
-        assert service.v2_api.store.watchers == 1
-        assert service.memory.used_bytes > 0
-        service.v2_api.store.set(b"/1/k", b"v", now=1)
-        assert service.v2_api.store.watchers == 0
-        assert len([line async for line in lines]) == MAX_BACKLOG_EVENTS
-        assert service.memory.used_bytes == 0
+@every_server
+async def test_a_stream_drops_the_watcher_of_a_client_that_does_not_read(kind, aiohttp_client):
+    async with serving(kind, aiohttp_client) as api:
+        store = api.member.service.v2_api.store
+        memory = api.member.memory
+        stream = await api.request("GET", f"{KEY}?wait=true&stream=true")
+        (watcher,) = store.list_watchers()
+        events = watcher.owner
+        written = 0
+        while events.backlog < MAX_BACKLOG_EVENTS:
+            store.set(b"/1/k", b"v" * 20_000, now=1)
+            written += 1
+        assert store.watchers == 1
+        assert memory.used_bytes > MAX_BACKLOG_EVENTS * 20_000
+        store.set(b"/1/k", b"v", now=1)
+        assert store.watchers == 0
+        assert len((await stream.read()).splitlines()) == written
+        await until(lambda: memory.used_bytes == 0)

@@ -20,8 +20,8 @@ from tests.unit._api.http.departing import (
     send,
     unverified_context,
 )
-from tests.unit._api.http.serving import AIOHTTP, MOUNTED, serving
-from vard_http._api.aiohttp_app import requests as aiohttp_requests
+from tests.unit._api.http.serving import AIOHTTP, EXTENDED, MOUNTED, serving
+from vard_http._api.aiohttp_app.mounted import requests as aiohttp_requests
 from vard_http._api.http.sites import Reach
 from vard_http._api.v3.services.catalog import WAITING_PATHS
 from vard_http._config import load
@@ -65,9 +65,10 @@ async def leave_while_waiting(api, pipelines, encode, leave):
         (AIOHTTP, {}, as_http1),
         (AIOHTTP, TLS, as_http1),
         (AIOHTTP, {}, as_http2),
+        (EXTENDED, {}, as_http1),
         (MOUNTED, {}, as_http1),
     ],
-    ids=["http1", "tls", "http2", "mounted"],
+    ids=["http1", "tls", "http2", "middleware", "mounted"],
 )
 async def test_a_waiting_write_is_executed_and_a_waiting_read_is_dropped(
     kind, settings, encode, aiohttp_client, monkeypatch

@@ -14,7 +14,7 @@ import pytest
 from tests.harness.clients.http1 import ResponseParser
 from tests.harness.clients.wire import request_bytes
 from tests.harness.waiting import until
-from tests.unit._api.http.serving import AIOHTTP, MOUNTED, serving
+from tests.unit._api.http.serving import AIOHTTP, EXTENDED, MOUNTED, serving
 from vard_http._api.v3.rpc import json_requests
 from vard_http._api.v3.rpc.json_requests import ValueScanner
 from vard_http._listener import memory
@@ -117,6 +117,8 @@ class Http2(Stream):
         (AIOHTTP, Chunked),
         (AIOHTTP, OfferingH2c),
         (AIOHTTP, Http2),
+        (EXTENDED, Chunked),
+        (EXTENDED, Http2),
         (MOUNTED, Chunked),
     ],
     ids=lambda each: f"{each[0]}-{each[1].__name__}",

@@ -10,7 +10,7 @@ from tests.harness.in_process.replicas import propose, put
 from tests.harness.in_process.v2_snapshots import dump
 from vard_http._api.http.handler import ClientHandler
 from vard_http._api.http.service import Service
-from vard_http._api.v2.keys_handler import MAX_BACKLOG_EVENTS
+from vard_http._api.v2.watches import MAX_BACKLOG_EVENTS
 from vard_http._listener import ConnectionLimiter, MemoryBudget
 from vard_http._listener.http1 import MAX_DISCARDED_BYTES
 from vard_http._statemachine.v2 import Event, Store

@@ -9,8 +9,8 @@ from aiohttp import WSCloseCode, WSMsgType
 
 from tests.harness.clients.wire import request_bytes
 from tests.harness.waiting import until
-from tests.unit._api.http.serving import AIOHTTP, MOUNTED, serving
-from vard_http._api.aiohttp_app import requests as aiohttp_requests
+from tests.unit._api.http.serving import AIOHTTP, EXTENDED, MOUNTED, serving
+from vard_http._api.aiohttp_app.mounted import requests as aiohttp_requests
 
 HANDSHAKE = {
     "Connection": "keep-alive, Upgrade",
@@ -19,7 +19,7 @@ HANDSHAKE = {
     "Sec-WebSocket-Key": "dGhlIHNhbXBsZSBub25jZQ==",  # This is the example in RFC 6455.
 }
 
-pytestmark = pytest.mark.parametrize("kind", [AIOHTTP, MOUNTED])
+pytestmark = pytest.mark.parametrize("kind", [AIOHTTP, EXTENDED, MOUNTED])
 
 
 @pytest.fixture(autouse=True)
@@ -121,7 +121,7 @@ async def test_invalid_messages_close_the_connection_with_a_reason(kind, aiohttp
             closing = await socket.receive()
             # aiohttp closes with unread input, so the reset may overtake its close frame.
             assert closing.data == WSCloseCode.MESSAGE_TOO_BIG or (
-                kind != AIOHTTP and socket.closed
+                kind == MOUNTED and socket.closed
             )
         assert await watchers(api) == 0
 

@@ -22,8 +22,8 @@ from tests.unit._api.http.departing import (
     reset,
     send,
 )
-from tests.unit._api.http.serving import AIOHTTP, MOUNTED, serving
-from vard_http._api.aiohttp_app import requests as aiohttp_requests
+from tests.unit._api.http.serving import AIOHTTP, EXTENDED, MOUNTED, serving
+from vard_http._api.aiohttp_app.mounted import requests as aiohttp_requests
 from vard_http._api.v3.leases.lessor import Lessor
 from vard_http._api.v3.rpc.calls import LocalCall
 from vard_http._listener.fairness.lanes import WRITE
@@ -36,9 +36,10 @@ on_every_server = pytest.mark.parametrize(
         (AIOHTTP, {}, as_http1),
         (AIOHTTP, TLS, as_http1),
         (AIOHTTP, {}, as_http2),
+        (EXTENDED, {}, as_http1),
         (MOUNTED, {}, as_http1),
     ],
-    ids=["http1", "tls", "http2", "mounted"],
+    ids=["http1", "tls", "http2", "middleware", "mounted"],
 )
 
 

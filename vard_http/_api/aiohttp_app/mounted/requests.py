@@ -6,15 +6,12 @@ defaults.
 """
 
 import asyncio
-from collections.abc import AsyncIterator, Callable
-from contextlib import suppress
+from collections.abc import AsyncIterator, Iterator
+from contextlib import contextmanager, suppress
 from typing import Final
 
 from aiohttp import web
-from aiohttp.typedefs import Handler
 
-from vard_http._api.aiohttp_app.io import respond
-from vard_http._api.common.request import message_response
 from vard_http._api.http.service import Service
 from vard_http._listener.departure import DEADLINE_SECONDS
 
@@ -36,32 +33,28 @@ def _drop_cancellation(task: asyncio.Task[None]) -> None:
 class OpenRequests:
     """Cancels a handler when its client disconnects, the member stops or the server shuts down.
 
-    A request for which `outlives_client` is true gets DEADLINE_SECONDS after its client has left.
+    A write that has arrived whole gets DEADLINE_SECONDS after its client has left.
     """
 
-    def __init__(
-        self, service: Service, outlives_client: Callable[[web.Request], bool] = lambda _: False
-    ) -> None:
+    def __init__(self, service: Service) -> None:
         self._service = service
-        self._outlives_client = outlives_client
-        self._requests: dict[asyncio.Task[object], web.Request] = {}
+        self._requests: dict[asyncio.Task[object], tuple[web.Request, bool]] = {}
+        """Has each request, and whether it is a write."""
         self._idle = asyncio.Event()
         self._idle.set()
 
-    @web.middleware
-    async def track(self, request: web.Request, handler: Handler) -> web.StreamResponse:
-        """Records a request while its handler runs, or rejects it if the member has stopped."""
-        if self._service.stopped:
-            return await respond(request, message_response(503, "The member has stopped"))
+    @contextmanager
+    def track(self, request: web.Request, *, is_write: bool) -> Iterator[None]:
+        """Records a request while its handler runs."""
         task = asyncio.current_task()
         assert task is not None
         # All requests of a connection share `request.task`, which needs the callback once.
         request.task.remove_done_callback(_drop_cancellation)
         request.task.add_done_callback(_drop_cancellation)
-        self._requests[task] = request
+        self._requests[task] = (request, is_write)
         self._idle.clear()
         try:
-            return await handler(request)
+            yield
         finally:
             del self._requests[task]
             if not self._requests:
@@ -86,11 +79,13 @@ class OpenRequests:
         while True:
             await asyncio.sleep(CHECK_INTERVAL_SECONDS)
             stopped = self._service.stopped
-            for task, request in self._requests.items():
-                if stopped or (request.transport is None and not self._may_go_on(request)):
+            for task, (request, is_write) in self._requests.items():
+                has_left = request.transport is None
+                if stopped or (has_left and not (is_write and _may_go_on(request))):
                     task.cancel()
 
-    def _may_go_on(self, request: web.Request) -> bool:
-        now = asyncio.get_running_loop().time()
-        deadline = request.setdefault(_DEADLINE, now + DEADLINE_SECONDS)
-        return self._outlives_client(request) and now < deadline
+
+def _may_go_on(write: web.Request) -> bool:
+    now = asyncio.get_running_loop().time()
+    deadline: float = write.setdefault(_DEADLINE, now + DEADLINE_SECONDS)
+    return write.content.is_eof() and now < deadline

@@ -1,0 +1,151 @@
+"""Starts the long polls and streams of /v2/keys, and writes their events."""
+
+from collections.abc import Callable, Hashable
+from dataclasses import dataclass, field
+from functools import partial
+from typing import Final
+
+from vard_http._api.common.request import Credentials, Response
+from vard_http._api.v2.authorizer import WatchRights
+from vard_http._api.v2.keys import Watch
+from vard_http._api.v2.service import V2Service
+from vard_http._gocompat.encoding import KEYS_PREFIX
+from vard_http._listener.handler import BodyWriter
+from vard_http._statemachine.protection import Identity
+from vard_http._statemachine.v2 import Event, StoreError
+from vard_http._statemachine.v2.watch import Watcher
+
+MAX_BACKLOG_EVENTS: Final = 100
+"""As in etcd, this many events may be buffered for a watcher that does not read."""
+
+MAX_UNSENT_BYTES: Final = 16 << 20
+"""Limits the size of those events, which can be large. etcd limits only their number."""
+
+MAX_UNSENT_BYTES_UNDER_PRESSURE: Final = 1 << 20
+"""Replaces MAX_UNSENT_BYTES while all clients together buffer too much."""
+
+
+def open_watch(
+    service: V2Service, watch: Watch, credentials: Credentials
+) -> EventStream | Response:
+    """Registers a v2 watcher, and returns the stream of its events, or else the rejection.
+
+    The caller begins the response, passes its writer to the stream, and finally cancels the stream.
+    """
+    service.meter.count_watch(watch.path, credentials, recursive=watch.recursive)
+    client = watch.client or Identity(certificate_names=credentials.peer_names)
+    if not _is_allowed(watch, service.open_watches.rights_of(client)):
+        # The permissions have changed since the request was authorized.
+        return service.unauthorized()
+    stream = EventStream(watch.stream, credentials)
+    try:
+        watcher = service.backend.watch(
+            watch.path,
+            recursive=watch.recursive,
+            stream=watch.stream,
+            since=watch.since,
+            deliver=stream.deliver,
+            on_gap=stream.end,
+        )
+    except StoreError as error:
+        return service.watch_error_response(error)
+    if watcher.hub is None:  # An event from the history has ended the watch.
+        stream.continues = False
+    else:
+        if service.limits.watchers and not service.watch_shares.take(credentials.address):
+            watcher.cancel()
+            return service.too_many_watchers()
+        watcher.owner = stream
+        stream.watcher = watcher
+        check = partial(_end_unless_allowed, watch, stream)
+        service.open_watches.add(client, check)
+        watcher.on_removed = partial(_forget, service, client, check, stream)
+    stream.headers = service.success_headers(service.backend.store.index)
+    return stream
+
+
+def _is_allowed(watch: Watch, rights: WatchRights) -> bool:
+    return rights.may_watch(watch.path.removeprefix(KEYS_PREFIX), recursive=watch.recursive)
+
+
+def _end_unless_allowed(watch: Watch, stream: EventStream, rights: WatchRights) -> None:
+    """Ends a watch without an event. Its client then asks again, and learns the cause."""
+    if not _is_allowed(watch, rights):
+        stream.cancel()
+        stream.end()
+
+
+def _forget(
+    service: V2Service, client: Hashable, check: Callable[[WatchRights], None], stream: EventStream
+) -> None:
+    stream.watcher = None  # The watcher refers back to the stream.
+    service.open_watches.remove(client, check)
+    if service.limits.watchers:
+        service.watch_shares.give_back(stream.credentials.address)
+
+
+@dataclass(slots=True, eq=False)
+class EventStream:
+    """Writes the events of a v2 watch: only the first, or all of them with `stream=true`.
+
+    A stream ends when no more events will come: after one from the history, and when its client
+    falls too far behind. etcd leaves it open in silence (v2 contract 10.3, 10.6).
+    """
+
+    continues: bool
+    """Whether the response stays open after an event."""
+    credentials: Credentials
+    headers: bytes = b""
+    """The header lines of the response, with the index at which the watch has begun."""
+    watcher: Watcher | None = None
+    backlog: int = 0
+    """Counts the events that were written since the client stopped keeping up."""
+    _writer: BodyWriter | None = None
+    _early: list[Event | None] = field(default_factory=list)
+    """Holds the events that are delivered before `begin`. None stands for the end."""
+
+    def begin(self, writer: BodyWriter) -> None:
+        """Starts writing events. Call it after the response's headers have been sent."""
+        self._writer = writer
+        while self._early:
+            event = self._early.pop(0)
+            if event is None:
+                self.end()
+            elif not self.deliver(event):
+                self.cancel()
+                self._early.clear()
+
+    def deliver(self, event: Event) -> bool:
+        """Writes an event. Returns False if the store should drop the watcher."""
+        writer = self._writer
+        if writer is None:
+            has_room = len(self._early) < MAX_BACKLOG_EVENTS
+            self._early.append(event if has_room else None)
+            return has_room
+        if not self.continues:
+            # No limit is needed here: the connection reads no further request while it is paused.
+            writer.end(event.to_json())
+            return True
+        self.backlog = self.backlog + 1 if writer.write_paused else 0
+        if self.backlog and self._is_too_far_behind(writer):
+            writer.end()
+            return False
+        writer.send(event.to_json())
+        return True
+
+    def end(self) -> None:
+        """Ends the response without a further event."""
+        if self._writer is None:
+            self._early.append(None)
+        else:
+            self._writer.end()
+
+    def cancel(self) -> None:
+        """Unregisters the watcher, unless the store has dropped it already."""
+        if self.watcher is not None:
+            self.watcher.cancel()
+
+    def _is_too_far_behind(self, writer: BodyWriter) -> bool:
+        pressure = writer.under_memory_pressure
+        limit = MAX_UNSENT_BYTES_UNDER_PRESSURE if pressure else MAX_UNSENT_BYTES
+        return self.backlog > MAX_BACKLOG_EVENTS or writer.unsent_bytes > limit
