@@ -1,4 +1,8 @@
-"""Stores the Raft log in the table `log`: it appends, truncates, compacts and reads.
+"""Stores the Raft log in SQLite's table `log`: it appends, truncates, compacts and reads.
+
+`LogTable.append` runs in one transaction, whose commit is an fsync of SQLite's write-ahead log,
+because database.py sets `journal_mode=WAL` and `synchronous=FULL`. Only then does this member count
+toward a majority. `_statemachine/v2/keyspace.py` comes next: it applies a committed entry of v2.
 
 Each row is a batch of entries, in the format of log_batches.py.
 """

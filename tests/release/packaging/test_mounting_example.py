@@ -1,4 +1,4 @@
-"""Runs the code in docs/reference/http-servers.md that mounts the API, and compares its test."""
+"""Runs the code in docs/reference/http-servers.md that extends or mounts the API, and compares its test."""
 
 import re
 import signal
@@ -16,9 +16,27 @@ from tests.harness.timeouts import TIMEOUT_SECONDS
 pytestmark = pytest.mark.ci
 
 
+def test_the_middleware_of_the_example_logs_each_request(tmp_path: Path) -> None:
+    page = (DOCS / "reference/http-servers.md").read_text()
+    source, *_ = re.findall(r"```python\n(.*?)```", page, re.DOTALL)
+    command = [sys.executable, "-c", source, "0"]
+    with subprocess.Popen(command, cwd=tmp_path, stdout=subprocess.PIPE, text=True) as program:
+        try:
+            port = int(program.stdout.readline().rpartition(":")[2])
+            with Connection(port) as connection:
+                assert connection.request("GET", "/hello").body == b"The web UI is at /ui"
+                assert connection.request("GET", "/v2/keys/a%0Ab?x=secret").status == 404
+            assert program.stdout.readline() == "127.0.0.1 GET /hello 200\n"
+            assert program.stdout.readline() == "127.0.0.1 GET /v2/keys/a%0Ab 404\n"
+            program.send_signal(signal.SIGINT)
+            program.wait(TIMEOUT_SECONDS)
+        finally:
+            program.kill()
+
+
 def test_the_example_serves_its_page_and_the_api(tmp_path: Path) -> None:
     page = (DOCS / "reference/http-servers.md").read_text()
-    source, _ = re.findall(r"```python\n(.*?)```", page, re.DOTALL)
+    _, source, _ = re.findall(r"```python\n(.*?)```", page, re.DOTALL)
     command = [sys.executable, "-c", source, "0"]
     with subprocess.Popen(command, cwd=tmp_path, stdout=subprocess.PIPE, text=True) as program:
         try:
@@ -42,6 +60,6 @@ def test_the_example_serves_its_page_and_the_api(tmp_path: Path) -> None:
 
 def test_the_test_on_the_page_is_one_of_ours() -> None:
     page = (DOCS / "reference/http-servers.md").read_text()
-    _, shown = re.findall(r"```python\n(.*?)```", page, re.DOTALL)
+    *_, shown = re.findall(r"```python\n(.*?)```", page, re.DOTALL)
     (path,) = (ROOT / "tests").rglob("test_manual_example.py")
     assert path.read_text().endswith(f"\n\n{shown}")

@@ -1,4 +1,8 @@
-"""Tracks the commands that this member's clients propose, until they are applied.
+"""Takes the writes of this member's clients to the Raft leader, and tracks them until they apply.
+
+`Proposals.flush` passes them to `raft/core.py:Raft.propose`: a leader appends them to its log and
+replicates them, and a follower forwards them to the leader. `_storage/log.py` comes next: every
+member stores the entries there, and they are committed once a majority has done so.
 
 Each command gets a request number, which is stored at the start of its log entry. When the entry is
 applied, the number leads back to the client's callback. Until a proposal reaches the leader, its
