@@ -53,7 +53,7 @@ def tls_of(authority, name):
 
 
 def vardctl(server, tls, line):
-    options = f"--v3 --endpoints {server.https_url} --cacert {tls.ca} --cert {tls.cert}"
+    options = f"--api 3 --endpoints {server.https_url} --cacert {tls.ca} --cert {tls.cert}"
     options += f" --key {tls.key} --timeout 0 --total-timeout {TIMEOUT_SECONDS}s"
     return run_with_environment(shlex.split(f"{options} {line}"), {"PATH": "/usr/bin:/bin"})
 

@@ -121,6 +121,8 @@ def test_a_wrong_option_is_rejected_in_every_position(name, assert_rejected):
     foreign = ALL_SPELLINGS - own - spellings(main.vardctl) - {"--help"}
     if name in ("vard-http dev", "vard-http gateway"):
         foreign = {"--dry-run", "--recursive"}  # Others may be flags of the server.
+    if name == "vardctl history purge":
+        foreign -= spellings(COMMANDS["vardctl history"])  # With those, `purge` is a key.
     choose = random.Random(name).choice
     arguments = all_arguments(name)
     for api in api_choices(name):

@@ -1,7 +1,6 @@
 """Formats values, times and tables for the output."""
 
 import base64
-import shutil
 import sys
 from collections.abc import Sequence
 from datetime import datetime
@@ -18,6 +17,8 @@ _MAX_UTF8_CHARACTER_BYTES: Final = 4
 
 def output_width() -> int:
     """Returns the width of the terminal, or a fixed width if standard output is redirected."""
+    import shutil  # It imports four compression libraries, and `get` and `set` need none of it.
+
     return shutil.get_terminal_size().columns if sys.stdout.isatty() else _PIPE_COLUMNS
 
 

@@ -32,16 +32,17 @@ def previous_stamp(revisions: Revisions, row: Row) -> int:
     The stamp reads as a deletion if the key did not exist, or if `row` is a put that created
     the key, even after a deletion in the same write. It is ABSENT if that row has been swept.
     """
-    item = revisions.index.get(key_of(row.kv))
+    if row.position and not row.deleted:
+        # An earlier row of the same write may have deleted the key.
+        key, created, _, _ = parse_index_fields(row.kv, row.revision)
+        if created == row.revision:
+            return ABSENT
+    else:
+        key = key_of(row.kv)
+    item = revisions.index.get(key)
     assert item is not None
     stamp = item.before(start_of(row.revision))
-    if row.deleted:
-        return stamp
-    if row.position:
-        # An earlier row of the same write may have deleted the key.
-        _, created, _, _ = parse_index_fields(row.kv, row.revision)
-        return ABSENT if created == row.revision else stamp
-    return ABSENT if stamp & DELETION else stamp
+    return ABSENT if stamp & DELETION and not (row.deleted or row.position) else stamp
 
 
 def rows_since(revisions: Revisions, revision: int) -> Iterator[Row]:
