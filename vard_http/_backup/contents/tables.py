@@ -9,7 +9,7 @@ from vard_http._backup.locations.times import format_time
 from vard_http._config.identity import format_id
 from vard_http._gocompat.encoding import KEYS_PREFIX
 from vard_http._statemachine.key_history import V2, V3
-from vard_http._statemachine.mvcc.keys.keyvalue import fields_of
+from vard_http._statemachine.mvcc.keys.keyvalue import fields_of, parse_index_fields
 from vard_http._statemachine.mvcc.keys.past import is_hidden, previous_stamp, rows_since
 from vard_http._statemachine.mvcc.keys.rows import Row
 from vard_http._statemachine.mvcc.keys.stamps import is_deletion, number_of
@@ -81,9 +81,10 @@ def _key_rows(state: State) -> Iterator[Cells]:
             time_text(node.expires),
         )
     revisions = state.v3.revisions
+    live = {number_of(item.last) for item in revisions.index.live_between(b"", None)}
     # In the order of the rows, each page of the database is read once.
     for row in rows_since(revisions, 0):
-        if revisions.exists(row, revisions.revision):
+        if row.number in live:
             kv = fields_of(row.kv)
             yield (
                 V3,
@@ -115,6 +116,9 @@ def _history_rows(state: State) -> Iterator[Cells]:
     rules = history.rules
 
     def previous_value(row: Row) -> bytes | None:
+        _, _, version, _ = parse_index_fields(row.kv, row.revision)
+        if version == 1:
+            return None  # The row has created its key, which saves a lookup.
         stamp = previous_stamp(revisions, row)
         if is_deletion(stamp):
             return None
