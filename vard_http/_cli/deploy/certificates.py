@@ -117,6 +117,17 @@ class Authority:
         )
         return builder.sign(self.key, hashes.SHA256()).public_bytes(Encoding.PEM)
 
+    def read_revocations(self, path: Path) -> dict[int, datetime]:
+        """Returns the entries of this CA's lists in a PEM file. Raises OSError or DeployError."""
+        try:
+            lists = [
+                x509.load_der_x509_crl(block.der) for block in pem.parse_blocks(read_pem(path))
+            ]
+        except ValueError:
+            raise DeployError(f"{path} is damaged; delete it, and repeat the command") from None
+        own = (each for each in lists if each.issuer == self.certificate.subject)
+        return {entry.serial_number: entry.revocation_date_utc for each in own for entry in each}
+
     def _key_identifier(self) -> x509.SubjectKeyIdentifier | None:
         """Returns the one in the certificate, because other programs compute it in other ways."""
         with contextlib.suppress(x509.ExtensionNotFound):

@@ -8,10 +8,11 @@ import click
 
 from vard_http._backup.options import ConnectionOptions, connection_options, parse_path
 from vard_http._cli.deploy.certificates import CA_DAYS, DEFAULT_DAYS, MAX_SERVER_DAYS
+from vard_http._cli.deploy.certifier import Revocation
 from vard_http._cli.deploy.plan import ADMIN, Application, DeployError, PlannedMember
 from vard_http._cli.deploy.removal import admin_client, remove_from_cluster
 from vard_http._cli.deploy.service import Installer
-from vard_http._cli.deploy.site import Renewal, Revocation, changing_site, create_site
+from vard_http._cli.deploy.site import Renewal, changing_site, create_site
 from vard_http._cli.deploy.templates import cluster_line
 from vard_http._command_line.json_output import json_option
 from vard_http._command_line.spellings import connection_option
@@ -262,7 +263,7 @@ def renew(path: Path, days: int, drop_names: bool = False) -> None:
     """
     with changing_site(path, days) as site:
         outcomes = site.renew()
-        losses = site.lost_names()
+        losses = site.certifier.lost_names()
         for file, names in losses.items():
             write(f"{file} loses {', '.join(names)}.", err=True)
         if losses and not drop_names:
@@ -270,12 +271,12 @@ def renew(path: Path, days: int, drop_names: bool = False) -> None:
                 f"nothing was renewed; correct {path / 'ca' / 'site.yaml'}, or give --drop-names"
                 " if these names are no longer used"
             )
-    for file in site.kept_authorities():
+    for file in site.certifier.kept_authorities():
         write(f"Note: {file} is your own CA. It has signed, but was not renewed itself.")
     _warn_of_long_validity(days)
     for name, outcome in outcomes.items():
         if outcome is Renewal.DONE:
-            valid_days = site.valid_days(name)
+            valid_days = site.certifier.valid_days(site.plan.holders[name])
             limit = ", until its CA expires" if valid_days < days else ""
             write(f"Renewed {path / name} for {pluralize(valid_days, 'day', 'days')}{limit}.")
         elif outcome is Renewal.REVOKED:

@@ -97,6 +97,9 @@ class Application(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 ADMIN: Final = Application("admin", "root")
 
+type Holder = PlannedMember | Application
+"""A holder has a folder with certificates."""
+
 
 class Plan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """Lists the members and the applications of a site.
@@ -130,9 +133,9 @@ class Plan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
                     )
 
     @property
-    def holders(self) -> dict[str, PlannedMember | Application]:
+    def holders(self) -> dict[str, Holder]:
         """Returns all that have certificates, by name."""
-        holders: list[PlannedMember | Application] = [*self.members, ADMIN, *self.applications]
+        holders: list[Holder] = [*self.members, ADMIN, *self.applications]
         return {holder.name: holder for holder in holders}
 
     @property

@@ -109,6 +109,13 @@ def test_a_site_of_0_14_gets_the_lists_and_a_warning(capsys):
     assert bundle.files.keys() >= {"ca.crl", "peer-ca.crl"}
 
 
+def test_a_revocation_outlasts_the_loss_of_the_record():
+    assert main(["revoke", "shop"]) == 0
+    (SITE / "ca/issued.yaml").unlink()
+    assert main(["add-member", "d=d.example"]) == 0
+    assert revoked_for("a") == revoked_for("d") == serials_of("shop")
+
+
 def test_the_list_of_another_ca_is_kept():
     revoke(SITE / "a/ca.crl", 7)
     assert main(["revoke", "shop"]) == 0
