@@ -206,7 +206,25 @@ def seed_all_generators(text):
     random.seed(text)
 
 
+def add_middleware():
+    """Gives the application a middleware that looks at each request as one for a log does."""
+    from aiohttp import web
+
+    @web.middleware
+    async def look(request, handler):
+        response = await handler(request)
+        _line = (request.remote, request.method, request.path, response.status)
+        return response
+
+    app = server_module("_api.aiohttp_app.app")
+    run = app.run_on_listener
+    app.run_on_listener = lambda service, _: run(service, lambda it: it.middlewares.append(look))
+
+
 def main():
+    if "--middleware" in sys.argv:
+        sys.argv.remove("--middleware")
+        add_middleware()
     loop = SteppedLoop(int(sys.argv.pop(1)))
     uvloop.run = partial(uvloop.run, loop_factory=lambda: loop)
     seed_all_generators(os.environ["ETCD_NAME"])

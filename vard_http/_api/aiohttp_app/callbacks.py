@@ -24,7 +24,7 @@ class Outcome[T]:
     async def wait(self, exchange: Exchange, cancel: Callable[[], object] | None = None) -> T:
         """Returns a value that has not come yet. `cancel` is called if the handler is cancelled."""
         exchange.body = b""  # The request's value is in its log entry now.
-        self._future = asyncio.get_running_loop().create_future()
+        self._future = asyncio.Future()
         try:
             return await self._future
         except asyncio.CancelledError:

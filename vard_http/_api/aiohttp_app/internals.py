@@ -8,7 +8,7 @@ fails if aiohttp changes what this file relies on.
 
 import warnings
 from collections.abc import Callable, Coroutine
-from typing import Any, Final, NoReturn
+from typing import Any, ClassVar, Final, NoReturn
 
 from aiohttp import web
 from multidict import CIMultiDictProxy
@@ -23,15 +23,15 @@ _set_attribute: Final = object.__setattr__
 
 
 class LazyRequest(web.Request):
-    """Is created without a constructor, and has only `exchange` and its `key` at first.
+    """Is created without a constructor, and has only its `exchange`, under a subclass's `key`.
 
     For each request, aiohttp sets its `match_info` and looks for Expect among its headers, and the
     handler takes the exchange. Any other use lacks an attribute that the constructor sets.
     """
 
-    ATTRS = web.Request.ATTRS | {"exchange", "key"}
+    ATTRS = web.Request.ATTRS | {"exchange"}
     exchange: Any
-    key: object
+    key: ClassVar[object]
 
     @property
     def headers(self) -> CIMultiDictProxy[str]:

@@ -108,9 +108,10 @@ class ListenerExchange(Exchange, eq=False):
 
     def cancel(self) -> None:
         """Cancels the handler. The listener calls this, and ends the response itself."""
-        if not self.has_ended and self.task is not None:
+        if not self.has_ended:
             self.has_ended = True
-            self.task.cancel()
+            if self.task is not None:
+                self.task.cancel()
 
     # `StreamedBody`.
 

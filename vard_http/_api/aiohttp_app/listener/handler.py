@@ -30,6 +30,10 @@ VISIBLE_BODY_BYTES: Final = 1 << 20
 _new_object: Final = object.__new__
 
 
+class _Request(LazyRequest):
+    key = EXCHANGE
+
+
 class ApplicationHandler(ClientHandler):
     """Runs `application` for each request, also for one that the rules or the limits reject."""
 
@@ -63,9 +67,8 @@ class ApplicationHandler(ClientHandler):
 
     async def _run(self, exchange: ListenerExchange) -> None:
         exchange.task = task = asyncio.current_task()
-        request = _new_object(LazyRequest)
+        request = _new_object(_Request)
         request.exchange = exchange
-        request.key = EXCHANGE
         try:
             try:
                 response = await self._application(request)
