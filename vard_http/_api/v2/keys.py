@@ -10,6 +10,7 @@ import msgspec
 from vard_http._api.v2.form import Form
 from vard_http._gocompat.encoding import KEYS_PREFIX
 from vard_http._gocompat.media_types import FORM_MEDIA_TYPE, check_media_type
+from vard_http._gocompat.urls import UrlError, parse_uint64, unescape
 from vard_http._listener import BrokenBody
 from vard_http._statemachine import v2 as store
 from vard_http._statemachine.v2 import Command, StoreError, errors
@@ -132,14 +133,8 @@ def parse_operation(
     if type(body) is bytes:
         if len(body) > max_form_bytes:
             body = _TOO_LARGE
-        elif request.is_plain_put:
-            # Fast path for a form with only a value and no escapes. Searching for three single
-            # bytes is many times faster than a regular expression.
-            value = body.removeprefix(b"value=")
-            if not (
-                value == body or _AMPERSAND in value or _PERCENT in value or _SEMICOLON in value
-            ):
-                return Write(store.Set(now, request.key, value.replace(b"+", b" ")), False)
+        elif request.is_plain_put and (write := _parse_usual_put(request.key, body, now)):
+            return write
     method = request.method
     key = request.key
     if method not in _READ_METHODS and key.count(b"/") > MAX_KEY_SEGMENTS + 1:
@@ -151,6 +146,31 @@ def parse_operation(
     if b"value" not in form.values and _loses_body(request, body, form):
         raise StoreError(errors.INVALID_FORM, _UNUSED_BODY, 0)
     return operation
+
+
+def _parse_usual_put(key: bytes, body: bytes, now: int) -> Write | None:
+    """Parses a valid form with a value, and perhaps a TTL. Returns None for any other form.
+
+    This is a fast path. Searching for single bytes is many times faster than a regular expression.
+    """
+    value, _, ttl = body.partition(b"&")
+    expires = None
+    if ttl:
+        if value.startswith(b"ttl="):
+            value, ttl = ttl, value
+        seconds = parse_uint64(ttl[4:]) if ttl.startswith(b"ttl=") else None
+        if seconds is None or _AMPERSAND in value:
+            return None
+        expires = store.expiration(now, seconds)
+    if not value.startswith(b"value=") or _SEMICOLON in value:
+        return None
+    value = value[6:].replace(b"+", b" ")
+    if _PERCENT in value:
+        try:
+            value = unescape(value)
+        except UrlError:
+            return None
+    return Write(store.Set(now, key, value, False, expires), False)
 
 
 def _loses_body(request: KeysRequest, body: bytes | BrokenBody, form: Form) -> bool:

@@ -1,5 +1,6 @@
 """Tests the translation of request parameters to operations (v2 contract 4.2, 4.3, 5.1)."""
 
+import itertools
 import json
 
 import pytest
@@ -337,3 +338,19 @@ def test_the_fast_path_agrees_with_the_general_path(
 ) -> None:
     # The query "&" has no parameters, but bypasses the fast path.
     assert outcome(method, b"", content_type, body) == outcome(method, b"&", content_type, body)
+
+
+def test_forms_with_values_and_ttls_parse_alike_on_both_paths():
+    def outcome(query, body):
+        head = parse_keys_head(b"PUT", b"/v2/keys/k", query, FORM_MEDIA_TYPE)
+        try:
+            return parse_operation(head, body, 10**18)
+        except StoreError as error:
+            return error.to_json()
+
+    values = (b"", b"a+b", b"%7B%2B%3D=", b"%", b"%zz", b"%4\n", b"a;b")
+    ttls = (b"", b"0", b"5", b"%35", b"-1", b"5;", b"%d" % (2**64 - 1), b"%d" % 2**64)
+    fields = (b"", b"dir=true", *(b"value=" + v for v in values), *(b"ttl=" + t for t in ttls))
+    for count in (1, 2, 3):
+        for body in map(b"&".join, itertools.product(fields, repeat=count)):
+            assert outcome(b"", body) == outcome(b"&", body), body
