@@ -20,7 +20,7 @@ from vard_http._api.http.service import Service, serve_keys
 from vard_http._api.http.sites import Reach, plain_reach
 from vard_http._api.http.streaming import is_finite, is_streamed, send_body
 from vard_http._api.v2.execution import StartWatch
-from vard_http._api.v2.keys import PREFIX, Get, KeysRequest, Watch, parse_keys_head
+from vard_http._api.v2.keys import Get, KeysRequest, Watch, parse_keys_head
 from vard_http._api.v2.watches import open_watch
 from vard_http._gocompat.urls import UrlError
 from vard_http._listener import (
@@ -38,6 +38,7 @@ from vard_http._listener.fairness import costs
 from vard_http._listener.fairness.lanes import QUORUM_READ, http_lane
 from vard_http._listener.fairness.queues import Flow, Ticket
 from vard_http._listener.handler import (
+    HEAD_CACHE_ENTRIES,
     MAX_CACHED_HEAD_BYTES,
     TOO_MANY_REQUESTS,
     Http2Factory,
@@ -49,6 +50,9 @@ from vard_http._listener.websocket import wants_websocket
 
 type Destination = KeysRequest | Match | Response
 """A request is for /v2/keys or for another route, or else a rule has chosen its response."""
+
+type _KeylessHeads = dict[bytes, tuple[Head, KeysRequest, bytes]]
+"""Maps a head without its key to a request that had it, and to the rest of its target."""
 
 _PLAIN_KEY: Final = re.compile(rb"([A-Z]+ /v2/keys)((?:/(?!\.)[^\0- \x7f%/?]+)+)(?=[ ?])")
 """Matches the start of a request for a key that needs neither decoding nor cleaning."""
@@ -79,29 +83,34 @@ class ClientHandler(RequestHandler):
         self._service = service
         self._plain = plain
         self._is_monitoring = monitoring
+        self._keyless_heads: tuple[_KeylessHeads, _KeylessHeads] = ({}, {})
+        """The second is for TLS. In `head_cache`, many distinct keys would displace these."""
 
     def parse_and_route(self, raw: bytes, secure: bool) -> Routed:
-        """Also caches the same request for the root, from which that for any key follows."""
+        """Also caches the same request without its key, from which that for any key follows."""
         if routed := self.route_like_cached(raw, secure):
             return routed
         head, route = super().parse_and_route(raw, secure)
         is_cached = type(route) is KeysRequest and raw in self.head_cache[secure]
         if is_cached and (plain := _PLAIN_KEY.match(raw)):
-            root = head.with_target(PREFIX + head.target[len(PREFIX) + len(plain[2]) :])
-            self.remember(plain[1] + raw[plain.end() :], secure, (root, route.for_key(b"")))
+            keyless = self._keyless_heads[secure]
+            if len(keyless) >= HEAD_CACHE_ENTRIES:
+                keyless.clear()
+            query = head.target[len(route.path) :]
+            keyless[plain[1] + raw[plain.end() :]] = head, route, query
         return head, route
 
     def route_like_cached(self, raw: bytes, secure: bool) -> Routed | None:
-        """Takes the cached request for the root. A client's heads often differ only in the key."""
+        """Takes a cached request for another key. A client's heads often differ only in that."""
         plain = _PLAIN_KEY.match(raw) if len(raw) <= MAX_CACHED_HEAD_BYTES else None
         if plain is None:
             return None
-        root = self.head_cache[secure].get(plain[1] + raw[plain.end() :])
-        if root is None or type(root[1]) is not KeysRequest:
+        similar = self._keyless_heads[secure].get(plain[1] + raw[plain.end() :])
+        if similar is None:
             return None
-        head, route = root
+        head, route, query = similar
         route = route.for_key(plain[2])
-        routed = head.with_target(route.path + head.target[len(PREFIX) :]), route
+        routed = head.with_target(route.path + query), route
         self.remember(raw, secure, routed)
         return routed
 

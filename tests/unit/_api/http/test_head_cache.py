@@ -6,6 +6,7 @@ from msgspec.structs import replace
 
 from vard_http._api.http.handler import ClientHandler
 from vard_http._listener import BadRequest, RequestHandler
+from vard_http._listener.handler import HEAD_CACHE_ENTRIES
 from vard_http._listener.http1 import find_head_end
 from vard_http.embed import Server
 
@@ -24,12 +25,12 @@ FIELDS = (
 
 
 def outcome(route, *arguments):
-    """Returns a head, without what only its routing reads, and its route."""
+    """Returns a head without the estimate of its memory, and its route."""
     try:
         head, routed = route(*arguments)
     except BadRequest as error:
         return str(error)
-    return replace(head, target=b"", memory_bytes=0), routed
+    return replace(head, memory_bytes=0), routed
 
 
 async def test_the_cache_changes_no_route():
@@ -44,3 +45,12 @@ async def test_the_cache_changes_no_route():
             expected = outcome(RequestHandler.parse_and_route, parsing, raw, False)
             assert outcome(caching.parse_and_route, raw, False) == expected, raw
     assert derived > 10_000
+
+
+async def test_many_keys_do_not_displace_the_head_that_they_share():
+    template = b"GET /v2/keys/%d HTTP/1.1\r\nHost: localhost\r\n\r\n"
+    async with Server(shared_loop=True) as server:
+        handler = ClientHandler(server.member.service)
+        handler.parse_and_route(template % 0, False)
+        for key in range(1, 2 * HEAD_CACHE_ENTRIES):
+            assert handler.route_like_cached(template % key, False)
