@@ -1,4 +1,4 @@
-"""Runs the code in docs/reference/http-servers.md that extends or mounts the API, and compares its test."""
+"""Runs the programs in docs/reference/http-servers.md, and compares its test with ours."""
 
 import re
 import signal
