@@ -744,7 +744,7 @@ def test_a_store_far_beyond_its_quota_serves_updates_and_recovers_by_a_deletion(
     simulate(scenario, "size=1")
 
 
-def test_the_flag_that_the_alarm_names_ends_the_outage():
+def test_the_flag_that_the_alarm_names_ends_the_outage_after_a_disarm():
     async def scenario(world):
         for host in world.hosts:
             host.write_times = (20_000,)
@@ -756,6 +756,8 @@ def test_the_flag_that_the_alarm_names_ends_the_outage():
         assert any("--quota-mode=recover" in line for line in world.system.lines)
         await restart(world, **{"quota-mode": "recover"})
         await asyncio.sleep(1)
+        assert not await put(world, b"small", 1), "a restart must keep an operator's alarm too"
+        await world.site.disarm(pb.AlarmType.NOSPACE)
         assert await put(world, b"hot", 100_000)
 
     simulate(scenario, quota_mode="alarm")

@@ -357,7 +357,7 @@ class SpaceQuota:
         store = self._replica.mvcc
         if not (self._alarm_in_flight or store.alarms.has(AlarmType.NOSPACE)):
             log.warning(
-                "raising the NOSPACE alarm, which stops all v3 writes;"
+                "raising the NOSPACE alarm, which stops all v3 writes until it is disarmed;"
                 " with --quota-mode=recover, only the prefix that fills the store is stopped",
                 stored=store.size,
                 quota=self._quota_bytes,

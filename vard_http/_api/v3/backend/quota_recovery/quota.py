@@ -14,7 +14,7 @@ from vard_http._api.v3.backend.quota_recovery.monitor import ResourceMonitor
 from vard_http._api.v3.backend.quota_recovery.policy import RESERVE, SMALL_BYTES, Resource, Usage
 from vard_http._api.v3.backend.quota_recovery.reclaiming import Reclaimer
 from vard_http._api.v3.backend.write_errors import status_of_failed_write
-from vard_http._protobuf.messages import AlarmType, LeaseGrantRequest
+from vard_http._protobuf.messages import LeaseGrantRequest
 from vard_http._protobuf.protobuf import Message
 from vard_http._replica import ReplicaError, ServerReplica
 from vard_http._replica.callbacks import run_callback
@@ -69,14 +69,6 @@ class RecoveringQuota(SpaceQuota):
         self._last_room: _Room | None = None
         self._ticked = asyncio.Event()
         self._decisions: set[asyncio.Task[None]] = set()
-        self._old_alarms: set[int] = set()
-        """These members' NOSPACE alarms are from before this start, and so from the other mode.
-
-        This mode raises none, so it leaves a later one to the operator who has activated it.
-        """
-        replica.published.add_done_callback(
-            lambda _: self._old_alarms.update(replica.mvcc.alarms.members(AlarmType.NOSPACE))
-        )
 
     def close(self) -> None:
         super().close()
@@ -95,8 +87,6 @@ class RecoveringQuota(SpaceQuota):
             reclaimer.tick()
         self._ticked.set()
         self._ticked.clear()
-        self._old_alarms.intersection_update(self._replica.mvcc.alarms.members(AlarmType.NOSPACE))
-        self._disarm(self._old_alarms)
 
     def confirm_space(self, request: Message, done: DecisionCallback) -> None:
         if self._allows(request, added_bytes(request)):
