@@ -35,6 +35,16 @@ _LEASES_PER_SLICE: Final = 1000
 _CONSISTENT_INDEX: Final = b"consistent_index"
 
 
+def has_v2_data(v2: StoreSnapshot) -> bool:
+    """Returns whether a client has used v2."""
+    has_nodes = any(
+        isinstance(child, Directory) and child.children
+        for name, child in v2.root.children.items()
+        if name != b"0"
+    )
+    return has_nodes or any(not event.path.startswith(SYSTEM_PREFIX) for event in v2.history)
+
+
 class EtcdDatabase:
     """Represents the state at the time of construction, however long reading it takes.
 
@@ -89,12 +99,7 @@ class EtcdDatabase:
 
     def add_v2(self, v2: StoreSnapshot, *, is_withheld: bool) -> None:
         """Adds a bucket with v2's data, which etcd ignores, unless no client has used v2."""
-        has_nodes = any(
-            isinstance(child, Directory) and child.children
-            for name, child in v2.root.children.items()
-            if name != b"0"
-        )
-        if has_nodes or any(not event.path.startswith(SYSTEM_PREFIX) for event in v2.history):
+        if has_v2_data(v2):
             self._v2_chunks = tuple if is_withheld else partial(encode_store_snapshot, v2)
             # etcd records the version when it first runs, and so marks the bucket as outdated.
             self._small_buckets[b"cluster"] = {}

@@ -23,7 +23,7 @@ from vard_http._api.v3.rpc.calls import (
     call_locally,
 )
 from vard_http._api.v3.services.declaration import Allow, OnStandby, Rpc, RpcService, Shape
-from vard_http._api.v3.services.etcd_database import EtcdDatabase
+from vard_http._api.v3.services.etcd_database import EtcdDatabase, has_v2_data
 from vard_http._listener.addresses import host_of
 from vard_http._listener.fairness.shares import Budget, Slots
 from vard_http._listener.memory import Reservation
@@ -45,9 +45,6 @@ from vard_http._statemachine.mvcc.errors import UNAVAILABLE, Status, StatusError
 from vard_http._statemachine.mvcc.keys.etcd_rows import hash_kv
 from vard_http._statemachine.mvcc.keys.readers import Pause
 from vard_http._storage import StorageError
-from vard_http._util.logger import Logger
-
-log = Logger("v3")
 
 _BLOB_BYTES: Final = 32 << 10
 """As in etcd, each Snapshot response carries this much of the file."""
@@ -60,9 +57,13 @@ MAX_CONCURRENT_SCANS: Final = 4
 
 _ALARM_NAMES: Final = {alarm.value: alarm.name for alarm in AlarmType}
 
-_V2_WITHHELD: Final = (
-    "a snapshot leaves out v2's data, because its client has not logged in here with the name and"
-    " password of v2's root; `vardctl backup` saves both APIs"
+_OWN_USER_AGENT: Final = b"vard-http/"
+"""A standby and a hand-back send this. They take only v3's data from a snapshot."""
+
+_NEEDS_V2_ROOT: Final = Status(
+    errors.PERMISSION_DENIED,
+    "permission denied: a snapshot includes v2's keys and users; log in with the name and password"
+    " or the certificate of v2's root, or use `vardctl backup`",
 )
 _TOO_SLOW: Final = Status(UNAVAILABLE, "the client read the snapshot too slowly")
 _FENCED_BY_HAND_BACK: Final = Status(
@@ -94,12 +95,15 @@ class MaintenanceService(RpcService):
         authorizer: Authorizer,
         executor: RequestExecutor,
         quota_bytes: int,
+        *,
+        serves_v2: bool,
     ) -> None:
         self._replica = replica
         self._backend = member
         self._authorizer = authorizer
         self._executor = executor
         self._quota_bytes = quota_bytes
+        self._serves_v2 = serves_v2
         self._claim = member.claim
         self._snapshot_slots = Slots(Budget.SNAPSHOTS, MAX_CONCURRENT_SCANS, member.shares)
         self._hash_slots = Slots(Budget.HASHES, MAX_CONCURRENT_SCANS, member.shares)
@@ -280,15 +284,20 @@ class MaintenanceService(RpcService):
         async with self._snapshot_slots.hold(host_of(stream.call.peer)):
             with self._database() as database:
                 is_withheld = not self._authorizer.may_read_all_of_v2(stream.call)
-                if is_withheld:
-                    log.warning(_V2_WITHHELD, client=host_of(stream.call.peer))
-                database.add_v2(self._replica.store.freeze(), is_withheld=is_withheld)
+                v2 = self._replica.store.freeze()
+                if is_withheld and has_v2_data(v2) and self._expects_v2(stream.call):
+                    raise _NEEDS_V2_ROOT.error()
+                database.add_v2(v2, is_withheld=is_withheld)
                 size = self._backend.store.size + self._replica.store.size
                 try:
                     async with asyncio.timeout(download_timeout_seconds(self._replica, size)):
                         await self._send_database(stream, database)
                 except TimeoutError:
                     raise _TOO_SLOW.error() from None
+
+    def _expects_v2(self, call: Call) -> bool:
+        is_own_program = call.metadata.get(b"user-agent", b"").startswith(_OWN_USER_AGENT)
+        return self._serves_v2 and not is_own_program
 
     async def _send_database(self, stream: ServerStream, database: EtcdDatabase) -> None:
         """Sends the file in blobs, then its digest. Raises TimeoutError if the client stalls."""
