@@ -42,6 +42,9 @@ FOLLOWED_BY = {
     "If this is the only one": "test_the_only_member_recovers_from_the_loss_of_its_database",
     "or start over with": "test_the_only_member_starts_over_after_it_had_joined",
     "list all present members": "test_a_member_without_data_rejoins_once_the_others_are_listed",
+    "belongs to that cluster": (
+        "test_members_that_were_not_restored_wait_beside_one_that_was_and_join_as_told"
+    ),
     "members cannot share one": "test_a_member_recovers_from_a_start_on_anothers_directory",
     "has moved here": "test_a_member_moves_to_the_machine_of_another",
     "permanently lost": "test_a_lost_quorum_is_restored_from_the_survivor",

@@ -21,7 +21,7 @@ from vard_http._backup.errors import DamagedFile, TransferError
 from vard_http._backup.incarnation_tag import tag_of
 from vard_http._backup.recovery.spool import Spool
 from vard_http._gocompat.encoding import KEYS_PREFIX
-from vard_http._statemachine import ServerMachine, UnknownCommand
+from vard_http._statemachine import MemberRecord, ServerMachine, UnknownCommand
 from vard_http._statemachine.appliers import chunk_kind, decode_chunk
 from vard_http._statemachine.mvcc.keys.revisions import FIRST_REVISION
 from vard_http._statemachine.mvcc.log.apply import V3Applier
@@ -216,6 +216,8 @@ class Content(msgspec.Struct, frozen=True):
     """The cluster had v2 data, but withheld it from this snapshot."""
     incarnation_tag: int = 0
     """It is set if the incarnation is only in `applier_chunks`, and not loaded into `machine`."""
+    etcd_members: Sequence[MemberRecord] = ()
+    """A snapshot of etcd has its members here, and not in `machine`."""
 
     @property
     def store(self) -> Store:

@@ -27,7 +27,7 @@ from vard_http._gocompat.encoding import KEYS_PREFIX
 from vard_http._replica.start import resolve_address
 from vard_http._statemachine import incarnation
 from vard_http._statemachine.appliers import chunk_kind, decode_chunk, encode_chunk
-from vard_http._statemachine.members import raft_attributes
+from vard_http._statemachine.members import RESTORED_COUNTER_PATH, SYSTEM_PREFIX, raft_attributes
 from vard_http._statemachine.mvcc.keys.revisions import FIRST_REVISION
 from vard_http._statemachine.mvcc.log.apply import V3Applier
 from vard_http._statemachine.mvcc.snapshot import as_ordinary, continue_ordinary
@@ -55,6 +55,8 @@ class ClusterPlan(msgspec.Struct, frozen=True):
     identity: Identity
     members: Mapping[int, Sequence[str]]
     learners: frozenset[int] = frozenset()
+    raises_counters: bool = False
+    """The cluster raises v2's index and v3's revision by its clock before it serves."""
 
 
 def plan_cluster(
@@ -105,7 +107,11 @@ def _config(name: str, initial_cluster: str, token: str, peer_urls: str) -> Conf
 
 
 def with_new_members(
-    image: StoreSnapshot, members: Mapping[int, Sequence[str]], learners: Collection[int] = ()
+    image: StoreSnapshot,
+    members: Mapping[int, Sequence[str]],
+    learners: Collection[int] = (),
+    *,
+    raises_counters: bool = False,
 ) -> StoreSnapshot:
     """Returns the v2 snapshot with unstarted `members` as its membership records (below /0).
 
@@ -118,7 +124,10 @@ def with_new_members(
         directory = Directory(Node(None, index, index, 0), {b"raftAttributes": attributes}, 0)
         member_directories[format_id(member).encode()] = directory
     members_directory = Directory(Node(None, index, index, 0), member_directories, 0)
-    system_directory = Directory(Node(None, 0, 0, 0), {b"members": members_directory}, 0)
+    system_nodes: dict[bytes, Node | Directory] = {b"members": members_directory}
+    if raises_counters:
+        system_nodes[RESTORED_COUNTER_PATH.removeprefix(SYSTEM_PREFIX)] = Node(b"", index, index, 0)
+    system_directory = Directory(Node(None, 0, 0, 0), system_nodes, 0)
     root = Directory(image.root.node, {**image.root.children, b"0": system_directory}, 0)
     return StoreSnapshot(index, image.stats, image.history, root, image.clients)
 
@@ -128,10 +137,13 @@ def make_data_directory(data_dir: Path, plan: ClusterPlan, content: Content) -> 
 
     The data appears there only when it is durable. Raises TransferError, StorageError and OSError.
     """
-    with (
-        staged_directory(data_dir) as staging,
-        closing(create_storage(staging, plan.identity)) as storage,
-    ):
+    with staged_directory(data_dir) as staging:
+        write_database(staging, plan, content)
+
+
+def write_database(staging: Path, plan: ClusterPlan, content: Content) -> None:
+    """Creates the database of the member in `plan` in the empty directory `staging`."""
+    with closing(create_storage(staging, plan.identity)) as storage:
         meta = _install(storage, plan, content)
         # Read v2's part back, so that an unusable one fails now and not at the first start.
         Store().restore(takewhile(lambda chunk: not chunk_kind(chunk), storage.read_snapshot(meta)))
@@ -182,7 +194,9 @@ def _install(storage: Storage, plan: ClusterPlan, content: Content) -> SnapshotM
     # The v3 store skips the entries that it has applied, so the new log must start after them.
     index = max(content.index, content.v3_index)
     meta = SnapshotMeta(index, content.term, configuration)
-    image = with_new_members(content.machine.image(), plan.members, plan.learners)
+    image = with_new_members(
+        content.machine.image(), plan.members, plan.learners, raises_counters=plan.raises_counters
+    )
     # The first leader gives the new incarnation an ID of its own.
     kept = (chunk for chunk in content.applier_chunks if chunk_kind(chunk) != incarnation.KIND)
     with progress_bar("writing", len(content.applier_chunks) or None, in_bytes=False) as advance:

@@ -6,10 +6,10 @@ from typing import Any, Final
 import click
 
 from vard_http._backup import options
-from vard_http._backup.bump import DEFAULT_BUMP
 from vard_http._backup.locations.times import parse_time
 from vard_http._command_line.json_output import json_option
 from vard_http._gocompat.govalues import parse_duration, parse_unsigned
+from vard_http._statemachine.bump import DEFAULT_BUMP
 
 _OPTIONS: Final = (
     click.argument("file"),
@@ -32,7 +32,8 @@ _OPTIONS: Final = (
         "--config-file",
         type=options.parse_path,
         metavar="FILE",
-        help="The member's settings, which give the next five options.",
+        help="The member's settings, which give the next five options. Beside it, --data-dir and"
+        " --initial-cluster are allowed.",
     ),
     click.option(
         "--data-dir",
@@ -56,10 +57,9 @@ _OPTIONS: Final = (
         type=parse_unsigned,
         default=str(DEFAULT_BUMP),
         metavar="N",
-        help="Add N to v3's revision and to v2's index, so that they do not go back, and add it"
-        " again until they are well above those in the backup location and in the backup-dir of"
-        " --config-file. 0 restores the exact state (default: a billion, but 0 for `snapshot"
-        " restore`).",
+        help="Add N to v3's revision and to v2's index, so that they do not go back. From a billion"
+        " on, the new cluster raises them further by its clock. 0 restores the exact state"
+        " (default: a billion, but 0 for `snapshot restore`).",
     ),
     click.option(
         "--mark-compacted",

@@ -1,30 +1,35 @@
 """Fills the data directory of a restore or an import, completely or not at all.
 
-The directory may be missing, or empty as a new volume is. An existing one is written only from the
+The directory may be missing, or empty as a new volume is. It is written only from the
 inside, because a mount point cannot be replaced and its parent may be read-only.
 """
 
 import os
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
 
 from vard_http._backup.errors import TransferError
-from vard_http._storage.lock import LOCK_FILE, DirectoryLock
+from vard_http._storage.lock import LOCK_FILE, locked_while_empty
 from vard_http._storage.opening import DATABASE
 from vard_http._storage.sql import require_sqlite
+from vard_http._storage.unfinished_restore import (
+    UNFINISHED_RESTORE,
+    has_unfinished_restore,
+    mark_restore,
+    unmark_restore,
+)
 from vard_http._util.files import (
     SCRATCH_PATTERN,
-    create_directory,
     fsync_directory,
     scratch_directory,
 )
 from vard_http._util.formatting import summarize_paths
 from vard_http._util.system import may_manage_all_files
 
-_NO_DATA: Final = ("lost+found", LOCK_FILE)
-"""mkfs.ext4 creates the first at the root of a file system. A failed restore can leave LOCK."""
+_NO_DATA: Final = ("lost+found", LOCK_FILE, UNFINISHED_RESTORE)
+"""mkfs.ext4 creates the first at the root of a file system. A failed restore leaves the others."""
 
 
 def check_target(data_dir: Path) -> None:
@@ -48,35 +53,35 @@ def scratch_parent(data_dir: Path | None) -> Path | None:
 def staged_directory(data_dir: Path) -> Iterator[Path]:
     """Yields an empty directory, whose database becomes that of `data_dir` when the block ends.
 
-    The block must close the database. If the block raises, `data_dir` is left as it was. Raises
-    TransferError, StorageError and OSError.
+    The block must close the database. Meanwhile `data_dir` is locked. If the block rejects its
+    input with TransferError, `data_dir` is left as it was. If it ends early for any other reason, a
+    mark stays there that keeps a member from starting empty. Raises TransferError, StorageError and
+    OSError.
     """
-    _require_vacant(data_dir)
-    existed = data_dir.is_dir()
-    with ExitStack() as locks, staged_database(data_dir) as staging:
-        yield staging
-        if existed:
-            # The rename would replace a database that another process creates after the check.
-            locks.callback(DirectoryLock(data_dir).release)
-        _require_vacant(data_dir)
+    check_target(data_dir)
+    with locked_while_empty(data_dir):
+        _require_vacant(data_dir)  # Another process may have filled it before it was locked.
+        was_marked = has_unfinished_restore(data_dir)
+        mark_restore(data_dir)
+        try:
+            with staged_database(data_dir) as staging:
+                yield staging
+        except TransferError:
+            if not was_marked:
+                unmark_restore(data_dir)
+            raise
+        unmark_restore(data_dir)
 
 
 @contextmanager
 def staged_database(data_dir: Path) -> Iterator[Path]:
-    """Works like `staged_directory`, but `data_dir` may have other files than a database."""
-    existed = data_dir.is_dir()
-    if not existed:
-        create_directory(data_dir.parent, 0o777)
-    with scratch_directory(data_dir if existed else data_dir.parent) as staging:
+    """Works like `staged_directory` for an existing `data_dir`, which the caller has locked."""
+    with scratch_directory(data_dir) as staging:
         yield staging
         _chown_to_parent_owner(staging)
         fsync_directory(staging)
-        if existed:
-            (staging / DATABASE).rename(data_dir / DATABASE)
-            fsync_directory(data_dir)
-        else:
-            staging.rename(data_dir)
-            fsync_directory(data_dir.parent)
+        (staging / DATABASE).rename(data_dir / DATABASE)
+        fsync_directory(data_dir)
 
 
 def _require_vacant(data_dir: Path) -> None:

@@ -9,10 +9,11 @@ from pathlib import Path
 from typing import Final
 
 import click
+import msgspec
 
 from vard_http._backup import archive, options
 from vard_http._backup.alarms import alarms_in, describe_alarm
-from vard_http._backup.bump import bump_above, find_witnesses
+from vard_http._backup.bump import bump_revision, uses_clock
 from vard_http._backup.download import download_backup
 from vard_http._backup.errors import TransferError
 from vard_http._backup.etcd.apply_rules import Release, parse_release
@@ -27,21 +28,22 @@ from vard_http._backup.new_cluster import (
     ClusterPlan,
     convert_directory,
     describe_position,
-    make_data_directory,
     plan_cluster,
+    write_database,
 )
 from vard_http._backup.options import ConnectionOptions, read_password
 from vard_http._backup.recovery.restore import read_state
 from vard_http._backup.recovery.target import Target
 from vard_http._backup.restore_options import restore_options
+from vard_http._backup.restored_members import describe_other_members
 from vard_http._backup.salvage import salvage_member
 from vard_http._backup.status import print_status
 from vard_http._backup.stopped_member import read_member
-from vard_http._backup.target_directory import check_target
+from vard_http._backup.target_directory import check_target, staged_directory
 from vard_http._command_line.json_output import json_option
 from vard_http._command_line.spellings import connection_option
 from vard_http._command_line.words import is_given, reject_unused
-from vard_http._config import ConfigError, load
+from vard_http._config import Config, ConfigError, load
 from vard_http._config.identity import format_id
 from vard_http._migration.online import import_online, move_v2, prepare_v2, require_no_v3_data
 from vard_http._migration.options import copy_options
@@ -52,13 +54,8 @@ from vard_http._vardctl.main import session_for
 from vard_http._vardctl.output.console import CommandError
 from vard_http.client import Client
 
-_MEMBER_OPTIONS: Final = (
-    "data_dir",
-    "name",
-    "initial_cluster",
-    "initial_cluster_token",
-    "peer_urls",
-)
+_MEMBER_OPTIONS: Final = ("name", "initial_cluster_token", "peer_urls")
+"""`restore` rejects these beside --config-file."""
 _ONLINE_IMPORT_OPTIONS: Final = (
     *("follow", "hidden", "overwrite", "leave_out", "bump"),
     *options.connection_parameters("source_options"),
@@ -232,9 +229,12 @@ def restore(
         raise click.UsageError("--to-revision is not allowed with --to-time")
     if wal_dir:
         print_status("--wal-dir has no effect: the log is in the data directory")
-    backup_dir = ""
+    members = initial_cluster
     if config_file is not None:
-        data_dir, name, initial_cluster, peer_urls, backup_dir = _member_in(config_file)
+        config = _read_config(config_file, needs_members=not initial_cluster)
+        data_dir = data_dir or _absolute_data_dir(config, config_file)
+        name, peer_urls = config.name, ",".join(config.initial_advertise_peer_urls)
+        members = initial_cluster or _format_members(config)
     data_dir = data_dir or Path(f"{name}.vard")
     check_target(data_dir)
     tune_allocation()
@@ -242,23 +242,38 @@ def restore(
     location, stored = locate_backup(file)
     source = Source(location, identities)
     target = Target(to_revision, to_time)
-    content = read_state(source, stored, target, cluster, data_dir, skip_hash_check=skip_hash_check)
-    if content.lacks_v2 and not discard_v2:
-        raise TransferError(
-            f"{file} lacks v2's keys and users, because it was not saved by v2's root;"
-            " restore a file of `vardctl backup`, or give --discard-v2"
+    with staged_directory(data_dir) as staging:
+        content = read_state(
+            source, stored, target, cluster, data_dir, skip_hash_check=skip_hash_check
         )
-    if bump:
-        witnesses = find_witnesses(source, stored, backup_dir, is_alone="," not in initial_cluster)
-        content = bump_above(content, bump, witnesses, is_explicit=is_given("bump"))
-    plan = plan_cluster(name, initial_cluster, initial_cluster_token, content, peer_urls)
-    return _create_member(data_dir, plan, content)
+        if content.lacks_v2 and not discard_v2:
+            raise TransferError(
+                f"{file} lacks v2's keys and users, because it was not saved by v2's root;"
+                " restore a file of `vardctl backup`, or give --discard-v2"
+            )
+        if bump:
+            content = bump_revision(content, bump)
+        plan = plan_cluster(name, members, initial_cluster_token, content, peer_urls)
+        difference = describe_other_members(plan, content)
+        if difference and config_file is not None and not initial_cluster:
+            raise TransferError(
+                f"{config_file} lists {members}, but {difference}. Add that option to this command,"
+                " or another list of the new cluster's members, and use the same on every machine"
+            )
+        for note in filter(None, (*content.notes, difference)):
+            print_status(note)
+        plan = msgspec.structs.replace(plan, raises_counters=uses_clock(bump))
+        write_database(staging, plan, content)
+    document = _report_member(data_dir, plan, content.revision, content.store.index)
+    for alarm in alarms_in(content.applier_chunks):
+        print_status(f"warning: the data has the {describe_alarm(alarm)}")
+    return document
 
 
-def _member_in(config_file: Path) -> tuple[Path, str, str, str, str]:
-    """Returns a member's data directory, name, initial cluster, peer URLs and backup location.
+def _read_config(config_file: Path, *, needs_members: bool) -> Config:
+    """Returns a member's settings. Raises TransferError.
 
-    The file's token would give the new members the IDs of the old ones. Raises TransferError.
+    The file's token is not used, because it would give the new members the IDs of the old ones.
     """
     for option in click.get_current_context().command.params:
         if option.name in _MEMBER_OPTIONS and is_given(option.name):
@@ -267,25 +282,26 @@ def _member_in(config_file: Path) -> tuple[Path, str, str, str, str]:
         config = load([f"--config-file={config_file}"], {})
     except ConfigError as error:
         raise TransferError(str(error)) from error
-    if config.uses_discovery:
+    if needs_members and config.uses_discovery:
         raise TransferError(
-            f"{config_file} does not list the members, because it uses discovery; give --data-dir,"
-            " --name and --initial-cluster instead"
+            f"{config_file} does not list the members, because it uses discovery; add"
+            " --initial-cluster"
         )
-    directories = {"data-dir": config.data_dir}
-    if config.backup_dir and not is_url(config.backup_dir):
-        directories["backup-dir"] = config.backup_dir
-    for setting, path in directories.items():
-        if not (Path(path).is_absolute() or config_file.parent.samefile(".")):
-            raise TransferError(
-                f"the {setting} of {config_file} is relative, so it depends on where the member"
-                " runs; run this command in that file's folder, or give the file an absolute"
-                f" {setting}"
-            )
-    members = (f"{name}={url}" for name, urls in config.initial_cluster.items() for url in urls)
-    peer_urls = ",".join(config.initial_advertise_peer_urls)
-    data_dir = Path(config.data_dir).absolute()
-    return data_dir, config.name, ",".join(members), peer_urls, config.backup_dir
+    return config
+
+
+def _absolute_data_dir(config: Config, config_file: Path) -> Path:
+    if not Path(config.data_dir).is_absolute():
+        raise TransferError(
+            f"the data-dir of {config_file} is relative, so it depends on the member's working"
+            f" directory; add --data-dir with the path of {config.data_dir} in that directory"
+        )
+    return Path(config.data_dir)
+
+
+def _format_members(config: Config) -> str:
+    members = config.initial_cluster.items()
+    return ",".join(f"{name}={url}" for name, urls in members for url in urls)
 
 
 @click.command("import")
@@ -384,19 +400,6 @@ def locate_backup(address: str) -> tuple[Location, StoredFile | None]:
     if stored is not None:
         require_no_hidden_location(address)
     return location, stored
-
-
-def _create_member(
-    data_dir: Path, plan: ClusterPlan, content: archive.Content
-) -> dict[str, object]:
-    """Creates the data directory of a new cluster's member, reports it, and returns the JSON."""
-    for note in content.notes:
-        print_status(note)
-    make_data_directory(data_dir, plan, content)
-    document = _report_member(data_dir, plan, content.revision, content.store.index)
-    for alarm in alarms_in(content.applier_chunks):
-        print_status(f"warning: the data has the {describe_alarm(alarm)}")
-    return document
 
 
 def _report_member(

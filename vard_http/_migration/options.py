@@ -6,10 +6,9 @@ from typing import Any
 
 import click
 
-from vard_http._backup.bump import DEFAULT_BUMP
 from vard_http._backup.options import CommandFunction, connection_options
 from vard_http._migration.sides import Choices
-from vard_http._statemachine.bump import MAX_COUNTER
+from vard_http._statemachine.bump import DEFAULT_BUMP, MAX_COUNTER
 
 
 def copy_options(function: CommandFunction) -> CommandFunction:

@@ -7,11 +7,11 @@ from functools import cached_property
 from http import HTTPStatus
 from typing import Final, NamedTuple, Self
 
-from vard_http._backup.bump import DEFAULT_BUMP
 from vard_http._backup.hidden_nodes import find_hidden
 from vard_http._backup.http_server import HttpServer
 from vard_http._backup.options import REQUEST_TIMEOUT_SECONDS, ConnectionOptions, Login
 from vard_http._migration.v3_server import V3Server
+from vard_http._statemachine.bump import DEFAULT_BUMP
 from vard_http.client import ApiError, Client, Tls, Unauthorized, v3
 from vard_http.client.runtime.sync import wait_for
 from vard_http.client.v3.messages import V3Missing

@@ -1,5 +1,6 @@
 """Says why a member waits or exits, and what to do. Nothing decides by these texts."""
 
+from pathlib import Path
 from typing import Final
 
 from vard_http._peer.handshake import TOO_OLD
@@ -13,15 +14,28 @@ from vard_http._rejoin.start.facts import (
     Stored,
 )
 from vard_http._rejoin.start.outcomes import Cause, Exit, Proof, Reason
+from vard_http._rejoin.start.without_data import find_used_id
 from vard_http._replica.cluster.incarnation import describe_incarnation, describe_peers
+from vard_http._replica.cluster.join import already_bootstrapped
 from vard_http._replica.errors import OtherIncarnation, StartError, add_command
 from vard_http._storage.notes import NOTES
+from vard_http._storage.unfinished_restore import UNFINISHED_RESTORE
 from vard_http._util.shell import shell_line, shell_word
 
 _FORCE_AGAIN: Final = "restart it once without that setting, and then with it"
 
 _TEXTS: Final = {
     Cause.UNDECIDED: "the other members have yet to respond",
+    Cause.RESTORE_UNFINISHED: (
+        "a restore or an import into {flags.data_dir} has not finished; run that command again. To"
+        " start without its data, delete {restore_mark}"
+    ),
+    Cause.PEER_HAS_DATA: (
+        "cluster ID mismatch: the flags describe a new cluster, but the member at {peers} has or"
+        " had data. If this member belongs to that cluster, give it"
+        " --initial-cluster-state=existing; otherwise correct --initial-cluster"
+    ),
+    Cause.NOT_FOUNDED_YET: "the member at {peers} has not founded the cluster yet; see its log",
     Cause.FOUNDERS_SILENT: "a first start needs all members; no response from {silent}",
     Cause.FOUNDERS_DIFFER: "the members differ in --initial-cluster or --initial-cluster-token",
     Cause.UNLISTED_MEMBER: (
@@ -122,6 +136,7 @@ def explain(reason: Reason, local: NoData | Stored, flags: Flags, reports: Repor
         ours=_ours(local),
         theirs=_theirs(reason, reports),
         add=add_command(flags.name, flags.peer_urls),
+        restore_mark=Path(flags.data_dir, UNFINISHED_RESTORE),
         back_up=_backup_command(flags),
         if_flag_is_set=f"; as it still runs with the flag, {_FORCE_AGAIN}" if is_flag_set else "",
     )
@@ -166,6 +181,10 @@ def exit_error(outcome: Exit, local: NoData | Stored, flags: Flags, reports: Rep
     ours = _ours(local)
     theirs = _theirs(outcome, reports)
     match outcome.cause, local:
+        case Cause.ALREADY_BOOTSTRAPPED, NoData() as empty:
+            member = find_used_id(empty, responses(reports)[outcome.peers[0]])
+            assert member is not None
+            return already_bootstrapped(int(member, 16), flags.name, flags.initial_cluster)
         case Cause.OTHER_MEMBER, Data(owner=ListedMember() as owner):
             return StartError(
                 f"{flags.data_dir} is the directory of another member, {owner.name} at"

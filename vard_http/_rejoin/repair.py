@@ -27,8 +27,8 @@ from vard_http._rejoin.start.outcomes import (
     Bootstrap,
     Cause,
     Exit,
-    FollowFlags,
     Join,
+    JoinByFlags,
     Replace,
     Wait,
 )
@@ -42,6 +42,7 @@ from vard_http._replica.start import resolve_address
 from vard_http._storage import Identity, exists, set_aside
 from vard_http._storage.errors import StorageDamaged, StorageError
 from vard_http._storage.notes import Notes, read_notes
+from vard_http._storage.unfinished_restore import has_unfinished_restore
 from vard_http._util import threads
 from vard_http._util.logger import Logger
 from vard_http.raft.incarnation import Incarnation
@@ -57,11 +58,17 @@ QUEUED_SECONDS: Final = 2.0
 QUIET_SECONDS: Final = 2.5
 """No member with data has tried to connect for this long before a new cluster is formed.
 
-It exceeds the longest pause between a peer's attempts.
+It exceeds the longest pause between a peer's attempts, also if the last one has timed out.
 """
 
+BRIEF_QUIET_SECONDS: Final = 1.25
+"""This replaces QUIET_SECONDS without --auto-rejoin. A peer that is refused retries each second."""
+
+JOINER_TIMEOUT_SECONDS: Final = 1.0
+"""A member that joins by its flags only looks for waiting founders, which respond at once."""
+
 SILENCE_SECONDS: Final = 10.0
-"""A new member waits this long for silent members, before it completes a quorum without them."""
+"""A new member waits this long for members that are silent, or that have stopped calling it."""
 
 BACKUP_WAIT_SECONDS: Final = 2.0
 """A slower backup location does not delay a member whose cluster is running."""
@@ -87,6 +94,8 @@ class Repair:
         find_newer_backup: Callable[[str], Backups] | None = None,
         known_notes: Notes | None = None,
         doubt: str = "",
+        *,
+        may_be_called: bool = True,
     ) -> None:
         """Checks the bootstrap flags, and collects the peers to ask.
 
@@ -95,12 +104,17 @@ class Repair:
         never starts keeps all others out. `find_newer_backup` gets the ID of the new cluster, and
         may block. `known_notes` are derived from the database, if that could be loaded.
         `doubt` is the message of a StorageInDoubt, if that is why the data cannot be used.
+        Without `may_be_called`, a first start does not wait for peers that the flags omit.
         """
         check_bootstrap(config, resolve=resolve_address)
         self._config = config
         self._flags = read_flags(config)
         self._find_newer_backup = find_newer_backup
         self._backups: Backups = NoNewerBackup()
+        quiet_seconds = QUIET_SECONDS if config.auto_rejoin else BRIEF_QUIET_SECONDS
+        # Members on other machines cannot call the default URL, and that start must be quick.
+        is_known = may_be_called and not self._flags.has_default_peer_urls
+        self._quiet_seconds = quiet_seconds if is_known else 0
         self._tls = tls
         self._known_notes = known_notes
         self._doubt = doubt
@@ -123,12 +137,18 @@ class Repair:
     async def run(self, sockets: Sequence[BoundSocket]) -> Identity | None:
         """Returns the identity for the now empty directory, or None if the flags decide it.
 
-        Raises StorageError or StartError.
+        The caller holds the directory's lock. Raises StorageError or StartError.
         """
         has_had_data = self._config.auto_rejoin and set_aside.has_had_data(self._data_dir)
-        is_first = not has_had_data and self._config.initial_cluster_state == "new"
-        new_cluster_id = format_id(self._as_founder.cluster_id)
-        port = WaitingPort(Report(new_cluster_id, is_pristine=is_first, token=random_id()))
+        is_unused = not (has_had_data or self._has_unfinished_restore)
+        is_first = is_unused and self._config.initial_cluster_state == "new"
+        report = Report(
+            format_id(self._as_founder.cluster_id),
+            is_pristine=is_first,
+            is_joiner=is_unused and not is_first,
+            token=random_id(),
+        )
+        port = WaitingPort(report)
         async with AsyncExitStack() as stack:
             if is_first and self._find_newer_backup:
                 self._set_backups(port, BackupsUnknown("it has not responded yet"))
@@ -152,25 +172,31 @@ class Repair:
 
     async def _follow_decisions(self, port: WaitingPort, *, has_had_data: bool) -> Identity | None:
         flags = self._flags
-        query = Query(confirm=True)
-        is_dialed = None
+        needs_peers = flags.auto_rejoin or port.report.is_pristine
+        query = Query(confirm=needs_peers)
+        timeout_seconds = TIMEOUT_SECONDS if needs_peers else JOINER_TIMEOUT_SECONDS
+        listens_since = asyncio.get_running_loop().time()
         previous = None
         while True:
-            needs_peers = flags.auto_rejoin or port.report.is_pristine
-            peers = sorted(self._peers) if needs_peers else []
-            reports = await survey(peers, query, TIMEOUT_SECONDS, self._tls.client_context)
+            was_dialed = self._is_dialed(port, listens_since)
+            peers = sorted(self._peers)
+            reports = await survey(peers, query, timeout_seconds, self._tls.client_context)
+            is_dialed = self._is_dialed(port, listens_since)
+            if is_dialed and not was_dialed:
+                is_dialed = None  # The caller may be a founder that has gone on since its report.
             local = NoData(
                 new_cluster_id=port.report.cluster_id if port.report.is_pristine else None,
                 own_urls=await self._learn_urls(reports),
+                is_joiner=port.report.is_joiner,
+                has_unfinished_restore=self._has_unfinished_restore,
                 incarnation=self._former_incarnation(),
                 backups=self._backups,
                 is_dialed=is_dialed,
                 trusts_minority=self._has_waited(reports) and not has_had_data,
             )
-            query = Query(confirm=True)
-            is_dialed = None
+            query = Query(confirm=needs_peers)
             match outcome := decide_start(local, flags, reports):
-                case FollowFlags():
+                case JoinByFlags():
                     return None
                 case Bootstrap():
                     self.is_first_start = True
@@ -185,10 +211,7 @@ class Repair:
                     self._explain(rejection or f"the leader has to replace member {member}")
                     query = Query(confirm=True, replace=member, token=port.report.token)
                 case Wait(Cause.UNDECIDED):
-                    port.raft_connections = 0
-                    await asyncio.sleep(QUIET_SECONDS)
-                    is_dialed = bool(port.raft_connections)
-                    continue
+                    pass
                 case Wait(Cause.QUORUM_LOST) if outcome != previous:
                     # Reports are of different moments. A peer that had no data yet in its own may
                     # have taken part in a later one, which looks like a loss. So ask again.
@@ -202,6 +225,20 @@ class Repair:
                     raise exit_error(outcome, local, flags, reports)
             previous = outcome
             await asyncio.sleep(RETRY_SECONDS)
+
+    def _is_dialed(self, port: WaitingPort, listens_since: float) -> bool | None:
+        """Returns whether a member tries to connect, or None if it is too early to tell."""
+        now = asyncio.get_running_loop().time()
+        if port.dialed_at is not None:
+            return now - port.dialed_at < SILENCE_SECONDS
+        return None if now - listens_since < self._quiet_seconds else False
+
+    @property
+    def _has_unfinished_restore(self) -> bool:
+        is_repeated = self._config.initial_restore and self._flags.restorer == self._flags.name
+        return has_unfinished_restore(self._data_dir) and not (
+            is_repeated or exists(self._data_dir)
+        )
 
     @property
     def _has_data_in_doubt(self) -> bool:
@@ -242,16 +279,17 @@ class Repair:
         return now - self._waiting_since > SILENCE_SECONDS
 
     async def _learn_urls(self, reports: Reports) -> set[tuple[str, ...]]:
-        """Returns the listed URLs that are this member's, and asks the others from now on.
+        """Returns the listed URLs that are this member's.
 
-        The leader may have joined after --initial-cluster was written.
+        A repair asks the others from now on, because --initial-cluster may predate the leader.
         """
         members = (member for report in responses(reports).values() for member in report.members)
         listed = {member.peer_urls for member in members if member.peer_urls}
         own = await asyncio.to_thread(
             lambda: set(filter(self._is_mine, listed))
         )  # It may need DNS.
-        self._peers |= listed - own
+        if self._flags.auto_rejoin:
+            self._peers |= listed - own
         return own
 
     def _is_mine(self, urls: Sequence[str]) -> bool:

@@ -130,6 +130,13 @@ class Report(msgspec.Struct, frozen=True):
     """It waits to start on these files of etcd."""
     origin: Mapping[str, str] = {}
     """If its data is from etcd, this has the fingerprint of each member's files at that time."""
+    is_joiner: bool = False
+    """It has never had data, and has --initial-cluster-state=existing."""
+
+    @property
+    def has_had_data(self) -> bool:
+        """Returns whether the reporting member has data, or may have had some."""
+        return not (self.is_pristine or self.is_joiner)
 
     @property
     def has_directory(self) -> bool:

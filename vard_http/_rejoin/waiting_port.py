@@ -1,5 +1,6 @@
 """Serves the peer port while a member has no usable data."""
 
+import asyncio
 from collections.abc import AsyncIterator, Sequence
 from contextlib import ExitStack, asynccontextmanager
 from functools import partial
@@ -34,8 +35,8 @@ class WaitingPort(RequestHandler):
 
     def __init__(self, report: Report) -> None:
         super().__init__(Cors(()))
-        self.raft_connections = 0
-        """A member that tries to connect has data, even if --initial-cluster does not list it."""
+        self.dialed_at: float | None = None
+        """When a member last tried to connect. It has data, even if no flag lists it."""
         self.report = report
 
     def find_route(self, head: Head, *, secure: bool) -> bytes:
@@ -48,7 +49,7 @@ class WaitingPort(RequestHandler):
         self, head: Head, route: bytes, body: bytes | BrokenBody, writer: ResponseWriter
     ) -> None:
         if route == handshake.PATH.encode():
-            self.raft_connections += 1
+            self.dialed_at = asyncio.get_running_loop().time()
         if route == PATH:
             writer.respond(Response(200, (CONTENT_JSON,), msgspec.json.encode(self.report)))
         else:

@@ -22,8 +22,6 @@ from vard_http._replica.clock import Clock
 from vard_http._replica.cluster.incarnation import random_id
 from vard_http._replica.cluster.join import (
     SslContextFactory,
-    already_bootstrapped,
-    is_bootstrapped,
     join,
 )
 from vard_http._replica.cluster.logged import LoggedState, read_stored
@@ -273,8 +271,6 @@ def _identity(config: Config, make_context: SslContextFactory) -> Identity:
         return Identity(*join(cluster, config.name, resolve_address, make_context), config.name)
     members = _members(config)
     me = member_id(cluster[config.name], config.initial_cluster_token)
-    if is_bootstrapped(cluster, config.name, me, make_context):
-        raise already_bootstrapped(me, config.name, cluster)
     return Identity(cluster_id(members), me, config.name)
 
 

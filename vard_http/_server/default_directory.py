@@ -7,6 +7,7 @@ from vard_http._config import Config
 from vard_http._replica import StartError
 from vard_http._storage.etcd_origin import has_etcd_files
 from vard_http._storage.set_aside import has_had_data
+from vard_http._storage.unfinished_restore import has_unfinished_restore
 from vard_http._util.logger import Logger
 
 log = Logger("start")
@@ -22,9 +23,9 @@ def choose_data_dir(config: Config) -> Config:
         return config
     own, etcds = Path(config.data_dir), Path(config.etcd_default_dir)
     # A standby may run beside the etcd that it follows.
-    if not (has_had_data(etcds) or (has_etcd_files(etcds) and not config.standby_of)):
+    if not (_is_used(etcds) or (has_etcd_files(etcds) and not config.standby_of)):
         return config
-    if not has_had_data(own):
+    if not _is_used(own):
         return replace(config, data_dir=config.etcd_default_dir)
     if _last_written(etcds) > _last_written(own):
         raise StartError(
@@ -33,6 +34,10 @@ def choose_data_dir(config: Config) -> Config:
         )
     log.warning(f"ignoring {etcds}, because {own} was written later")
     return config
+
+
+def _is_used(directory: Path) -> bool:
+    return has_had_data(directory) or has_unfinished_restore(directory)
 
 
 def _last_written(directory: Path) -> float:

@@ -60,6 +60,7 @@ from vard_http._server.ports import (
     log_ui,
 )
 from vard_http._server.process import max_connections
+from vard_http._server.restored_counters import raise_restored_counters
 from vard_http._server.starting import add_gates
 from vard_http._server.v2_data import agree_on_v2_data
 from vard_http._standby.service import StandbyService
@@ -70,6 +71,7 @@ from vard_http._standby.startup import (
 )
 from vard_http._storage import Identity, exists
 from vard_http._storage.errors import StorageInDoubt, is_damage
+from vard_http._storage.lock import locked_while_empty
 from vard_http._storage.notes import Notes
 from vard_http._storage.sql import require_sqlite
 from vard_http._util import threads
@@ -117,9 +119,14 @@ class Member:
         idle_bytes: int = USUAL_IDLE_BYTES,
         *,
         configure_app: ConfigureApp | None = None,
+        may_be_called: bool = True,
     ) -> None:
-        """`configure_app` may extend the aiohttp application before that starts."""
+        """`configure_app` may extend the aiohttp application before that starts.
+
+        Without `may_be_called`, only the members of --initial-cluster know the peer URLs.
+        """
         self.config = config
+        self._may_be_called = may_be_called
         self._configure_app = configure_app
         self._idle_bytes = idle_bytes
         self.memory = memory_budget(config)
@@ -224,8 +231,8 @@ class Member:
     def may_wait_for_peers(self) -> bool:
         """Returns whether `discover` can need other members to run."""
         config = self.config
-        has_cofounders = config.initial_cluster_state == "new" and len(config.initial_cluster) > 1
-        return self.is_new and (has_cofounders or config.auto_rejoin or bool(self.etcd_start))
+        has_peers = len(config.initial_cluster) > 1
+        return self.is_new and (has_peers or config.auto_rejoin or bool(self.etcd_start))
 
     async def discover(self) -> None:
         """Finds the cluster of a new member, and waits until that member may start.
@@ -235,14 +242,17 @@ class Member:
         if self.etcd_start:
             await self.etcd_start.run(self.sockets["peer"], self.peer_tls)
         elif self.is_new:
-            self.config = await discover_cluster(self.config)
-            if self.may_wait_for_peers or self.config.backup_dir:
-                await self._find_identity()
+            with locked_while_empty(Path(self.config.data_dir)):
+                # A restore may have ended just before the lock was taken.
+                is_first_start = self.is_new and await self._find_identity()
+            if is_first_start and self.config.initial_restore:
+                await restore_as_only_member(self.config)
         elif self.config.discovery or self.config.discovery_token:
             log.warning("discovery token ignored: this member already has data")
 
-    async def _find_identity(self) -> None:
-        config = self.config
+    async def _find_identity(self) -> bool:
+        """Waits until this member may start empty. Returns whether it founds the cluster."""
+        config = self.config = await discover_cluster(self.config)
         request = None
         if config.auto_resize:
             request = partial(request_addition, config, self.peer_tls.client_context)
@@ -255,10 +265,10 @@ class Member:
             backup_search(config),
             self._former_notes,
             self._doubt,
+            may_be_called=self._may_be_called,
         )
         self._identity = await repair.run(self.sockets["peer"])
-        if repair.is_first_start and config.initial_restore:
-            await restore_as_only_member(config)
+        return repair.is_first_start
 
     def load(self) -> None:
         """Opens the data directory and builds the APIs. It blocks the event loop meanwhile.
@@ -339,7 +349,12 @@ class Member:
             return None
         cause = error.cause if isinstance(error, DataLost) else str(error)
         log.error("this member's data cannot be used; it will rejoin the cluster", cause=cause)
-        successor = Member(config, self._idle_bytes)
+        successor = Member(
+            config,
+            self._idle_bytes,
+            configure_app=self._configure_app,
+            may_be_called=self._may_be_called,
+        )
         successor._former_peers = peers
         successor._doubt = str(error) if isinstance(error, StorageInDoubt) else ""
         if self._is_loaded:
@@ -592,6 +607,7 @@ async def _wait_until_ready(
         await replica.peer_clocks.compared.wait()
     await wait_until_rejoined(replica)
     check_may_follow(replica)
+    await raise_restored_counters(replica)
     await agree_on_v2_data(replica, config.v2_data)
     if v2_on_v3 is not None:
         await v2_on_v3.start()

@@ -1,7 +1,7 @@
-"""Raises v2's index and v3's revision in a running cluster, before an import writes to it.
+"""Raises v2's index and v3's revision in a running cluster, after a restore or before an import.
 
-Clients that come from the other cluster then never see a counter go back. As after a restore, no
-earlier event is kept, so their watches fail instead of missing changes.
+Clients that come from the other cluster then never see a counter go back. No earlier event is kept,
+so their watches fail instead of missing changes.
 """
 
 from collections.abc import Callable, Iterable, Iterator
@@ -15,6 +15,18 @@ from vard_http._statemachine.v2 import Store
 MAX_COUNTER: Final = (1 << 63) - (1 << 48)
 """A revision is a signed 64-bit number, and later writes need some of that range too."""
 
+DEFAULT_BUMP: Final = 1_000_000_000
+"""A cluster at full speed needs hours for this many writes."""
+
+FIRST_CLOCK_COUNTER: Final = 10**12
+"""A counter that is this high comes from the clock, which has passed it in April 2026."""
+
+_CLOCK_START_NS: Final = 1_767_225_600 * 10**9
+"""This is 2026-01-01 UTC. It and the next constant must not change, or counters could go back."""
+
+_NANOSECONDS_PER_COUNT: Final = 10_000
+"""No cluster makes 100,000 writes a second. Lua prints the result exactly until 2057."""
+
 _Counter = Annotated[int, msgspec.Meta(ge=0, le=MAX_COUNTER)]
 
 
@@ -27,6 +39,16 @@ class Bump(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 encode: Final = msgspec.msgpack.Encoder().encode
 _decode: Final = msgspec.msgpack.Decoder(Bump).decode
+
+
+def counter_after_restore(highest: int, now_ns: int) -> int:
+    """Returns the value at which both counters continue, if the higher one is at `highest`.
+
+    The clock's value rises faster than any cluster's. So it is above all that clients have seen,
+    however many restores there were, unless the clock is wrong.
+    """
+    by_clock = (now_ns - _CLOCK_START_NS) // _NANOSECONDS_PER_COUNT
+    return by_clock if by_clock > highest else min(highest + DEFAULT_BUMP, MAX_COUNTER)
 
 
 class BumpApplier:

@@ -6,8 +6,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
-from vard_http._storage.errors import StorageError
-from vard_http._util.files import is_present, open_or_create
+from vard_http._storage.errors import StorageError, unusable
+from vard_http._util.files import create_directory, is_present, open_or_create
 
 LOCK_FILE = "LOCK"
 
@@ -26,6 +26,8 @@ class DirectoryLock:
         self._fd = open_or_create(data_dir / LOCK_FILE, os.O_RDWR | os.O_NOFOLLOW)
         try:
             fcntl.flock(self._fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            if not os.fstat(self._fd).st_nlink:
+                raise BlockingIOError  # Its last holder has just removed the file.
         except BlockingIOError:
             holder = _holder(self._fd)
             os.close(self._fd)
@@ -40,6 +42,33 @@ class DirectoryLock:
 
     def release(self) -> None:
         os.close(self._fd)
+
+
+@contextmanager
+def locked_while_empty(data_dir: Path) -> Iterator[None]:
+    """Locks a directory that has no usable data yet, and creates it. Raises StorageError.
+
+    If the block raises, what was created for the lock is removed again, because etcd's tools and
+    start scripts take any file there for data.
+    """
+    path = data_dir / LOCK_FILE
+    try:
+        had_directory, had_file = is_present(data_dir), is_present(path)
+        create_directory(data_dir)
+        lock = DirectoryLock(data_dir)
+    except OSError as error:
+        raise unusable(data_dir, error) from error
+    try:
+        yield
+    except BaseException:
+        with suppress(OSError):
+            if not had_file:
+                path.unlink()
+            if not had_directory:
+                data_dir.rmdir()
+        raise
+    finally:
+        lock.release()
 
 
 @contextmanager

@@ -10,7 +10,6 @@ from typing import Final
 
 from vard_http._storage.commit_record import COMMIT_RECORD
 from vard_http._storage.errors import SET_ASIDE, unusable
-from vard_http._storage.lock import DirectoryLock
 from vard_http._storage.notes import NOTES
 from vard_http._storage.opening import DATABASE
 from vard_http._util.files import create_directory, fsync_directory, is_present
@@ -43,26 +42,22 @@ def own_files(data_dir: Path) -> list[Path]:
 def move_database(data_dir: Path) -> Path | None:
     """Returns where the files are now, or None if there were none. Raises StorageError.
 
-    It continues a call that was interrupted.
+    The caller holds the directory's lock. It continues a call that was interrupted.
     """
     unfinished = data_dir / _UNFINISHED
     finished = data_dir / DIRECTORY
     try:
         if not any(is_present(data_dir / name) for name in _SIGNS_OF_DATA):
             return None
-        lock = DirectoryLock(data_dir)
-        try:
-            if not is_present(unfinished):
-                for name in _OWN_FILES:
-                    (finished / name).unlink(missing_ok=True)
-            _move_own_files(data_dir, unfinished)
-            _move_own_files(unfinished, finished)
-            for other in unfinished.iterdir():  # An interrupted repair of 0.8 has moved these.
-                other.rename(finished / other.name)
-            unfinished.rmdir()
-            fsync_directory(data_dir)
-        finally:
-            lock.release()
+        if not is_present(unfinished):
+            for name in _OWN_FILES:
+                (finished / name).unlink(missing_ok=True)
+        _move_own_files(data_dir, unfinished)
+        _move_own_files(unfinished, finished)
+        for other in unfinished.iterdir():  # An interrupted repair of 0.8 has moved these.
+            other.rename(finished / other.name)
+        unfinished.rmdir()
+        fsync_directory(data_dir)
     except OSError as error:
         raise unusable(data_dir, error) from error
     return finished

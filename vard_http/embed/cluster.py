@@ -13,6 +13,7 @@ import msgspec
 from vard_http._config.urls import address_of
 from vard_http._gocompat.host_port import split_host_port
 from vard_http._replica import ServerReplica
+from vard_http._server.member import Member
 from vard_http._util import clocks
 from vard_http._util.files import atomic_write, create_directory
 from vard_http.embed._forks import closed_in_children
@@ -86,6 +87,10 @@ class ClusterMember(Server):
 
     def _others_have_majority(self) -> bool:
         return any(map(self._cluster._has_majority, self._cluster.members))
+
+    def _make_member(self) -> Member:
+        # The cluster has chosen the peer ports, so no member outside of it knows them.
+        return Member(self._open(), configure_app=self._configure_app, may_be_called=False)
 
     def _wait_until_started(self, run: Run) -> None:
         run.loaded.result()

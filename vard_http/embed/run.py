@@ -5,8 +5,6 @@ import socket
 from concurrent.futures import Future
 from pathlib import Path
 
-from vard_http._api.http.handler import ConfigureApp
-from vard_http._config import Config
 from vard_http._config.log.setup import embedded_log
 from vard_http._replica import StartError
 from vard_http._server.member import Member
@@ -25,8 +23,8 @@ class Run:
     must be called within the member's event loop.
     """
 
-    def __init__(self, config: Config, configure_app: ConfigureApp | None = None) -> None:
-        self.member = Member(config, configure_app=configure_app)
+    def __init__(self, member: Member) -> None:
+        self.member = member
         self.loaded = _uncancellable_future()
         """Completes when the member has bound its ports and opened its data directory.
 

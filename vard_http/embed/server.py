@@ -261,15 +261,18 @@ class Server:
                 self._resources.callback(self.stop)
         return self.config
 
+    def _make_member(self) -> Member:
+        return Member(self._open(), configure_app=self._configure_app)
+
     def _launch_in_thread(self) -> Run:
         self.stop()  # The previous run may have ended by itself, which leaves its thread idle.
-        run = Run(self._open(), self._configure_app)
+        run = Run(self._make_member())
         thread = LoopThread(f"vard-http {self.name}", uvloop.new_event_loop)
         self._in_thread = _RunInThread(run, thread, thread.submit(run.run()))
         return run
 
     def _launch_in_task(self) -> Run:
-        run = Run(self._open(), self._configure_app)
+        run = Run(self._make_member())
         self._in_task = _RunInTask(run, asyncio.create_task(run.run()))
         return run
 

@@ -10,16 +10,15 @@ from tests.harness.servers.transfers import cluster_created_by, only, run
 from vard_http.client.v3 import Client, Compacted
 
 BUMP = 10**12
-BUMPED = 5 + BUMP
 
 
-def assert_bumped(server):
+def assert_bumped(server, bumped):
     with Client(server.endpoint.client_url) as client:
         kvs = client.range("")
-        assert (kvs.revision, [kv.revision for kv in kvs]) == (BUMPED, [5, 2, 3])
+        assert (kvs.revision, [kv.revision for kv in kvs]) == (bumped, [5, 2, 3])
         with pytest.raises(Compacted), client.watch("held", revision=6) as watch:
             next(watch)
-    below = v3.post_v3(server, "kv/range", key=v3.to_base64("held"), revision=BUMPED - 1)
+    below = v3.post_v3(server, "kv/range", key=v3.to_base64("held"), revision=bumped - 1)
     assert "compacted" in below["error"]
 
 
@@ -29,9 +28,11 @@ def test_the_bump_survives_restarts_transfers_backups_and_snapshots(tmp_path):
     with cluster_created_by(1, "restore", write_file(tmp_path / "old.db"), *flags) as cluster:
         first = only(cluster)
         url = first.endpoint.client_url
-        assert_bumped(first)
+        bumped = int(v3.post_v3(first, "maintenance/status")["header"]["revision"])
+        assert bumped > 5 + BUMP
+        assert_bumped(first, bumped)
         first.restart()
-        assert_bumped(first)
+        assert_bumped(first, bumped)
         run("backup", "--endpoint", url, tmp_path / "backup")
         etcdctl("--endpoints", url, "snapshot", "save", tmp_path / "saved.db")
         with Server("vard") as second:
@@ -44,13 +45,13 @@ def test_the_bump_survives_restarts_transfers_backups_and_snapshots(tmp_path):
             )
             second.spawn()
             second.wait_ready()
-            assert_bumped(second)
+            assert_bumped(second, bumped)
             with (
                 Client(second.endpoint.client_url) as client,
-                client.watch("new", revision=BUMPED) as watch,
+                client.watch("new", revision=bumped) as watch,
             ):
-                assert v3.put(first, "new", "1") == BUMPED + 1
-                assert next(watch).kv.revision == BUMPED + 1
+                assert v3.put(first, "new", "1") == bumped + 1
+                assert next(watch).kv.revision == bumped + 1
     for file in ("backup", "saved.db"):
         with cluster_created_by(1, "restore", tmp_path / file) as restored:
-            assert_bumped(only(restored))
+            assert_bumped(only(restored), bumped)

@@ -1,25 +1,27 @@
 """A restore keeps both APIs' data and protection, and takes neither counter back."""
 
 import json
+import re
+import shlex
+import subprocess
+from base64 import b64decode
 
 import pytest
 
 from tests.harness.clients import v3
 from tests.harness.clients.etcd_tools import etcdctl, restore_snapshot
 from tests.harness.clients.v2 import get, value_of, write
-from tests.harness.servers.cluster import Cluster
+from tests.harness.clients.vardctl import run as run_vardctl
+from tests.harness.servers.cluster import Cluster, running_cluster
 from tests.harness.servers.processes import Server, start_server
 from tests.harness.servers.transfers import AS_ROOT, cluster_created_by, enable_auth, only, run
-from tests.harness.waiting import wait_until
 from vard_http._backup.etcd.snapshot_file import read_snapshot_file
-from vard_http._backup.locations.times import format_stamp
 from vard_http._backup.stopped_member import read_member
-from vard_http.client.v3 import Client
-from vard_http.embed import Server as EmbeddedServer
 
 pytestmark = pytest.mark.ci
 
 BILLION = 10**9
+ALONE = "default=http://localhost:2380"
 
 
 def index_of_write(server):
@@ -30,6 +32,22 @@ def index_of_write(server):
 
 def save_snapshot(server, file, *login):
     etcdctl("--endpoints", server.endpoint.client_url, *login, "snapshot", "save", file)
+
+
+def refusal_of_snapshot(server, file, *login):
+    """Returns etcdctl's error, or "" if it has saved a snapshot."""
+    file.unlink(missing_ok=True)
+    command = ["etcdctl", "--endpoints", server.endpoint.client_url, *login, "snapshot", "save"]
+    result = subprocess.run([*command, file], capture_output=True, text=True, check=False)
+    assert file.exists() == (result.returncode == 0)
+    return result.stderr if result.returncode else ""
+
+
+def snapshot_for_a_standby(server):
+    with server.connect() as connection:
+        headers = {"User-Agent": "vard-http/0.14.0"}
+        lines = connection.request("POST", "/v3/maintenance/snapshot", headers, b"{}").body
+    return b"".join(b64decode(json.loads(line)["result"]["blob"]) for line in lines.splitlines())
 
 
 def test_one_command_on_each_machine_restores_with_higher_counters(tmp_path):
@@ -49,7 +67,8 @@ def test_one_command_on_each_machine_restores_with_higher_counters(tmp_path):
                 "initial-cluster": cluster.initial_cluster,
             }
             (tmp_path / "member.yaml").write_text(json.dumps(settings))
-            run("restore", backup, "--config-file", tmp_path / "member.yaml")
+            members = ("--initial-cluster", cluster.initial_cluster)
+            run("restore", backup, "--config-file", tmp_path / "member.yaml", *members)
         cluster.start()
         for server in cluster.servers:
             assert (value_of(server, "_hidden"), v3.get(server, "key")) == ("kept", "kept")
@@ -57,105 +76,59 @@ def test_one_command_on_each_machine_restores_with_higher_counters(tmp_path):
                 resumed = get(server, f"/v2/keys/token?wait=true&waitIndex={index}")
                 assert json.loads(resumed.body)["errorCode"] == 401
         assert index_of_write(server) > BILLION
-        assert v3.put(server, "key", "new") == revision + BILLION + 1
+        assert v3.put(server, "key", "new") > revision + BILLION
     finally:
         cluster.close()
 
 
-def run_until_backed_up(data_dir, location):
-    """Returns the revision of a write by a member that takes a scheduled backup."""
-    before = set(location.glob("*.backup"))
-    with EmbeddedServer(data_dir=data_dir, backup_dir=str(location)) as server:
-        wait_until(lambda: set(location.glob("*.backup")) - before, "the member has a backup")
-        with Client(server.endpoint) as client:
-            client.put("token", "used")
-            return client.get("token").revision
-
-
-@pytest.fixture
-def restored_once(tmp_path):
-    """Returns a file, the location of the cluster that was restored from it, and its revision."""
+def test_no_restore_gives_out_a_counter_again(tmp_path):
+    """The second restores the same file, and the third and the fourth a restored cluster's."""
     with start_server("vard") as old:
-        v3.put(old, "key", "kept")
-        run("backup", "--endpoints", old.endpoint.client_url, tmp_path / "file")
-    run("restore", tmp_path / "file", "--data-dir", tmp_path / "first")
-    location = tmp_path / "backups"
-    return tmp_path / "file", location, run_until_backed_up(tmp_path / "first", location)
+        used = max(index_of_write(old), v3.put(old, "key", "kept"))
+        run("backup", "--endpoints", old.endpoint.client_url, tmp_path / "0")
+    for number, restored in enumerate((0, 0, 1, 1, 0), 1):
+        with Server("vard") as server:
+            run("restore", tmp_path / str(restored), "--data-dir", server.directory / "data")
+            server.start()
+            counters = index_of_write(server), v3.put(server, "token", "used")
+            assert min(counters) > used
+            used = max(counters)
+            run("backup", "--endpoints", server.endpoint.client_url, tmp_path / str(number))
+            if number == 1:
+                server.restart()
+                assert v3.put(server, "token", "after a restart") == counters[1] + 1
 
 
-def member_options(directory, location, size):
-    members = ",".join(f"n{number}=http://localhost:{number}" for number in range(1, size + 1))
-    settings = {
-        "name": "n1",
-        "data-dir": str(directory / "second"),
-        "initial-advertise-peer-urls": "http://localhost:1",
-        "initial-cluster": members,
-        "backup-dir": str(location),
-    }
-    (directory / "member.yaml").write_text(json.dumps(settings))
-    return "--config-file", directory / "member.yaml"
-
-
-@pytest.mark.parametrize("size", [1, 3])
-def test_a_file_that_is_restored_twice_reuses_no_counter(restored_once, size, tmp_path):
-    file, location, used = restored_once
-    restore = ("restore", file, *member_options(tmp_path, location, size))
-    if size > 1:
-        restore += tuple(run(*restore, status=1).partition("give ")[2].split()[:2])
-    run(*restore)
-    second = read_member(tmp_path / "second")
-    assert min(second.revision, second.store.index) > used + BILLION // 2
-
-
-def test_a_relative_backup_dir_is_not_searched_in_another_folder(
-    restored_once, tmp_path, monkeypatch
-):
-    file, location, used = restored_once
-    restore = ("restore", file, *member_options(tmp_path, location.name, 1))
-    assert "is relative" in run(*restore, status=1)
-    monkeypatch.chdir(tmp_path)
-    run(*restore)
-    assert read_member(tmp_path / "second").revision > used + BILLION // 2
-
-
-def test_an_unreadable_backup_of_a_later_cluster_needs_an_explicit_bump(restored_once, tmp_path):
-    file, location, _ = restored_once
-    (later,) = location.glob("*.backup")
-    later.write_bytes(b"damaged")
-    file = file.rename(location / f"manual-{format_stamp(1)}.backup")
-    restore = ("restore", file, "--data-dir", tmp_path / "second")
-    assert later.name in run(*restore, status=1)
-    assert later.name in run(*restore, "--bump-revision", 2 * BILLION)
-
-
-def test_an_unreadable_backup_of_the_same_cluster_is_no_obstacle(tmp_path):
-    location = tmp_path / "backups"
-    with EmbeddedServer(data_dir=tmp_path / "first") as server:
-        run("backup", "--endpoints", server.endpoint, tmp_path / "file")
-    run_until_backed_up(tmp_path / "first", location)
-    (later,) = location.glob("*.backup")
-    later.write_bytes(b"damaged")
-    run("restore", tmp_path / "file", *member_options(tmp_path, location, 3))
-
-
-def test_a_relative_directory_is_not_restored_in_another_folder(tmp_path):
+def test_a_relative_directory_is_never_guessed(tmp_path, monkeypatch):
+    with start_server("vard") as old:
+        run("backup", "--endpoints", old.endpoint.client_url, tmp_path / "backup")
     (tmp_path / "member.yaml").write_text("data-dir: data\n")
-    assert "is relative" in run(
-        "restore", "none", f"--config-file={tmp_path}/member.yaml", status=1
-    )
+    monkeypatch.chdir(tmp_path)
+    restore = ("restore", "backup", "--config-file=member.yaml", f"--initial-cluster={ALONE}")
+    assert "add --data-dir" in run(*restore, status=1)
+    assert not (tmp_path / "data").exists()
+    run(*restore, "--data-dir=service/data")
+    assert read_member(tmp_path / "service/data").revision > BILLION
 
 
-def test_the_counters_rise_above_a_location_in_which_only_v2_is_ahead(tmp_path):
-    with start_server("vard") as server:
-        for _ in range(2):
-            run("backup", "--endpoints", server.endpoint.client_url, tmp_path)
-            index = max(index_of_write(server) for _ in range(30))
-    restore = ("restore", min(tmp_path.iterdir()), "--data-dir", tmp_path / "data")
-    restore += ("--initial-cluster=default=http://localhost:1,other=http://localhost:2",)
-    advice = run(*restore, "--bump-revision=10", status=1)
-    assert "has a backup of v2 index" in advice
-    run(*restore, *advice.partition("give ")[2].split()[:2])
-    assert read_member(tmp_path / "data").store.index > index - 30
+@pytest.mark.parametrize("kind", ["vard", pytest.param("etcd", marks=pytest.mark.etcd)])
+def test_a_file_that_lists_other_members_than_the_backup_is_not_followed(kind, tmp_path):
+    with running_cluster(kind, 2) as old:
+        run_vardctl(old.leader(), "backup", str(tmp_path / "backup"))
+    first = old.servers[0].endpoint
+    settings = {"name": first.name, "initial-advertise-peer-urls": first.peer_url}
+    restore = ("restore", tmp_path / "backup", "--config-file", tmp_path / "member.yaml")
+    before_it_grew = f"{first.name}={first.peer_url}"
+    before_a_removal = f"{old.initial_cluster},removed=http://localhost:1"
+    for number, listed in enumerate((before_it_grew, before_a_removal)):
+        settings |= {"initial-cluster": listed, "data-dir": str(tmp_path / str(number))}
+        (tmp_path / "member.yaml").write_text(json.dumps(settings))
+        advised = re.search(r"(--initial-cluster=\S+)\. Add", run(*restore, status=1))[1]
+        assert shlex.split(advised) == [f"--initial-cluster={old.initial_cluster}"]
+        assert "one of 2" in run(*restore, *shlex.split(advised))
+    settings |= {"initial-cluster": old.initial_cluster, "data-dir": str(tmp_path / "same")}
+    (tmp_path / "member.yaml").write_text(json.dumps(settings))
+    assert "other members" not in run(*restore)
 
 
 @pytest.mark.etcd
@@ -198,7 +171,8 @@ def test_an_open_v3_api_does_not_give_away_protected_v2_data(tmp_path):
     with start_server("vard", ["--unauthenticated-api=v3"]) as server:
         write(server, "key", "confidential")
         enable_auth(server)
-        save_snapshot(server, file)
+        assert "v2's root" in refusal_of_snapshot(server, file)
+        file.write_bytes(snapshot_for_a_standby(server))
     assert b"confidential" not in file.read_bytes()
     restore = ("restore", file, "--data-dir", tmp_path / "data")
     assert "give --discard-v2" in run(*restore, status=1)
@@ -210,8 +184,11 @@ def test_a_snapshot_has_v2s_data_only_for_a_login_that_is_root_in_both_apis(tmp_
     file = tmp_path / "saved.db"
 
     def has_v2_data(login):
-        save_snapshot(server, file, f"--user={login}")
-        return b"confidential" in file.read_bytes()
+        if refusal := refusal_of_snapshot(server, file, f"--user={login}"):
+            assert "v2's root" in refusal
+        else:
+            assert b"confidential" in file.read_bytes()
+        return not refusal
 
     def as_root(password, *command):
         etcdctl("--endpoints", server.endpoint.client_url, f"--user=root:{password}", *command)
@@ -234,5 +211,3 @@ def test_a_snapshot_has_v2s_data_only_for_a_login_that_is_root_in_both_apis(tmp_
         token = v3.post_v3(server, "auth/authenticate", name="eve", password="secret")["token"]
         v3.post_v3(server, "auth/user/changepw", token=token, name="root", password="stolen")
         assert not has_v2_data("root:stolen")
-        assert "leaves out v2's data" in server.log()
-    assert "give --discard-v2" in run("restore", file, "--data-dir", tmp_path / "data", status=1)

@@ -8,11 +8,10 @@ import pytest
 
 from tests.harness.clients import v3
 from tests.harness.clients.vardctl import run_with_environment
-from tests.harness.servers.backups import inspect, restored, wait_until_shipped
+from tests.harness.servers.backups import inspect, wait_until_shipped
 from tests.harness.servers.cluster import Cluster
 from tests.harness.servers.processes import start_server
 from tests.harness.servers.transfers import cluster_created_by, only, run
-from tests.harness.waiting import wait_until
 from vard_http.client import v3 as v3_client
 
 BILLION = 1_000_000_000
@@ -58,25 +57,8 @@ def test_each_restore_of_an_earlier_moment_has_a_higher_revision_on_all_members(
                 pytest.raises(v3_client.Compacted),
             ):
                 next(iter(client.watch("key", revision=seen + 1)))
-            assert v3.put(server, "key", "first") > seen + BILLION // 2
+            assert v3.put(server, "key", "first") > seen
             seen = write_and_stop(cluster, 100)
-
-
-def test_a_file_in_a_location_with_higher_revisions_needs_the_amount_that_is_named(
-    location, tmp_path
-):
-    with start_server("vard", [f"--backup-dir={location}"]):
-        (file,) = wait_until(lambda: list(location.glob("*.backup")))
-    assert restored(file, *BUMP)["revision"] == BILLION + 1
-    with cluster_created_by(1, "restore", file, *BUMP) as cluster:
-        run("backup", "--endpoint", only(cluster).endpoint.client_url, location)
-
-    pair = "--initial-cluster=default=http://localhost:1,other=http://localhost:2"
-    error = run("restore", file, *BUMP, pair, "--data-dir", tmp_path / "data", status=1)
-    advised = (*re.search(r"give (\S+) (\d+) on every", error).groups(), "--mark-compacted")
-    (tmp_path / "elsewhere").mkdir()
-    for copy in (file, shutil.copy(file, tmp_path / "elsewhere")):
-        assert restored(copy, *advised)["revision"] == 2 * BILLION + 1
 
 
 @pytest.mark.parametrize("alarm", ["CORRUPT", "NOSPACE"])

@@ -30,7 +30,9 @@ async def running_member(flags: Sequence[str]) -> AsyncIterator[tuple[Member, Se
     """Runs a member in this process. The Server only provides its flags and ports."""
     with Server("vard", extra_flags=flags) as server:
         command = server.command()
-        async with Member(load(command[command.index("--enable-v2") :], {})) as member:
+        async with Member(
+            load(command[command.index("--enable-v2") :], {}), may_be_called=False
+        ) as member:
             await asyncio.to_thread(_wait_until_ready, server.port)
             yield member, server
 

@@ -701,7 +701,8 @@ def test_a_member_is_started_as_a_new_cluster(tmp_path):
         lost.stop()
         shutil.rmtree(lost.data_dir)
         # The same peer URL gives it the same member ID, but its cluster has no other members.
-        with in_place_of(lost):
+        # It would wait if it were called during its start.
+        with mock.patch.object(repair, "BRIEF_QUIET_SECONDS", 0), in_place_of(lost):
             drill.finds("members.other-cluster")
             remove, add = drill.advised_commands("members")
         with replacement_for(lost, drill, remove, add):

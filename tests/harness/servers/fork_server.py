@@ -187,6 +187,8 @@ def _import_server():
         runpy.run_module("vard_http", run_name="__main__")
     for module in LAZY_IMPORTS:
         importlib.import_module(module)
+    # No peer knows a port that a test has just leased, so a first start need not wait for a call.
+    importlib.import_module("vard_http._rejoin.repair").BRIEF_QUIET_SECONDS = 0
     # Otherwise each child's first collection would copy every page that holds an object.
     gc.freeze()
 

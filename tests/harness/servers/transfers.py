@@ -41,7 +41,8 @@ def cluster_created_by(size: int, command: str, *arguments: object) -> Iterator[
 
     A restore is exact, unless `arguments` have a --bump-revision.
     """
-    arguments = (EXACT, *arguments) if command == "restore" else arguments
+    if command == "restore" and "--bump-revision" not in arguments:
+        arguments = (EXACT, *arguments)
     cluster = Cluster("vard", size, [STABLE_LEADER])
     flag = "--data-dir" if command == "restore" else "--into"
     try:

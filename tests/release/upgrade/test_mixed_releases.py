@@ -27,8 +27,8 @@ from tests.harness.servers.resizing import FLAGS, resize, start_alone
 from tests.harness.servers.stable_clusters import STABLE_LEADER, leader_first
 from tests.harness.servers.transfers import import_keys
 from tests.harness.servers.truncation import SNAPSHOT_COUNT
-from vard_http._backup.bump import DEFAULT_BUMP
 from vard_http._rejoin import detection
+from vard_http._statemachine.bump import DEFAULT_BUMP
 
 IDLE_SECONDS = 2 * detection.SERVING_INTERVAL_SECONDS + 2
 """The slowest check needs one whole interval without a commit."""

@@ -1,30 +1,32 @@
-"""How often `restore` adds --bump-revision."""
+"""No sequence of restores gives out a counter twice, or takes it back."""
 
 from hypothesis import given, strategies
 
-from vard_http._backup.bump import MAX_MARGIN, sufficient_amount, total_bump
+from vard_http._statemachine.bump import DEFAULT_BUMP, FIRST_CLOCK_COUNTER, counter_after_restore
 
-REVISIONS = strategies.integers(1, 1 << 40)
-BILLION = 10**9
+SECOND_NS = 10**9
+YEAR_2027_NS = 1_798_761_600 * SECOND_NS
 
-
-@given(REVISIONS, REVISIONS, REVISIONS)
-def test_it_is_the_least_multiple_that_leaves_a_margin(revision, amount, highest):
-    total = total_bump(revision, amount, highest)
-    assert total >= amount
-    assert total % amount == 0
-    needed = highest + min(amount // 2, MAX_MARGIN)
-    assert revision + total > needed
-    assert total == amount or revision + total - amount <= needed
+LIVES = strategies.tuples(
+    strategies.integers(0, 20),  # which of the backups so far is restored
+    strategies.integers(1, 10**7),  # for how many seconds the cluster runs
+    strategies.integers(0, 90_000),  # its writes per second
+)
 
 
-@given(REVISIONS, REVISIONS, REVISIONS)
-def test_the_advised_amount_is_added_once(revision, amount, highest):
-    advised = sufficient_amount(revision, amount, highest)
-    assert total_bump(revision, advised, highest) == advised
+@given(strategies.integers(1, 10**11), strategies.lists(LIVES, min_size=2, max_size=10))
+def test_each_restored_cluster_begins_above_all_earlier_ones(original, lives):
+    backups = [original]
+    now_ns = YEAR_2027_NS
+    for choice, seconds, rate in lives:
+        restored = backups[choice % len(backups)]
+        restored += DEFAULT_BUMP if restored < FIRST_CLOCK_COUNTER else 1
+        first = counter_after_restore(restored, now_ns)
+        assert first > max(backups)
+        backups += [first, first + seconds * rate]
+        now_ns += seconds * SECOND_NS
 
 
-@given(REVISIONS, strategies.integers(0, 9), strategies.integers(-(10**8), 10**8))
-def test_writes_between_the_restores_of_two_members_change_nothing(revision, restores, writes):
-    highest = revision + restores * BILLION + writes
-    assert total_bump(revision, BILLION, highest) == (restores + 1) * BILLION
+@given(strategies.integers(1, 1 << 60))
+def test_a_clock_that_was_never_set_leaves_a_fixed_margin(restored):
+    assert counter_after_restore(restored, 0) == restored + DEFAULT_BUMP

@@ -130,7 +130,7 @@ def test_a_file_or_a_directory_with_files_is_rejected(tmp_path: Path, file: str)
 
 
 @pytest.mark.parametrize("exists", [False, True])
-def test_a_failure_halfway_leaves_nothing(
+def test_a_failure_halfway_leaves_only_the_mark(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, exists: bool
 ) -> None:
     def fail(*_: object) -> None:
@@ -141,7 +141,7 @@ def test_a_failure_halfway_leaves_nothing(
         (tmp_path / "n1").mkdir()
     with pytest.raises(OSError, match="No space"):
         restore_member(tmp_path, sample_content())
-    assert list(tmp_path.rglob("*")) == ([tmp_path / "n1"] if exists else [])
+    assert set(tmp_path.rglob("*")) == {tmp_path / "n1", tmp_path / "n1/unfinished-restore"}
 
 
 def test_a_member_with_an_empty_log_cannot_be_backed_up(tmp_path: Path) -> None:

@@ -149,7 +149,8 @@ def test_a_signal_leaves_no_decrypted_data(command, number, tmp_path):
         env=os.environ | {"TMPDIR": str(tmp_path)},
     )
     assert result.returncode == -number
-    assert not any(tmp_path.iterdir())
+    left = [path.name for path in tmp_path.rglob("*")]
+    assert left == (["default.vard", "unfinished-restore"] if command == "restore" else [])
 
 
 def test_a_segment_is_not_taken_for_an_object_that_hides_a_location():

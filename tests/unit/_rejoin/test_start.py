@@ -29,9 +29,9 @@ from vard_http._rejoin.start.outcomes import (
     Bootstrap,
     Cause,
     Exit,
-    FollowFlags,
     Force,
     Join,
+    JoinByFlags,
     Outdated,
     Proof,
     Replace,
@@ -53,7 +53,13 @@ LOST = {"empty", "damaged"}
 STATES = sorted({*SILENT, *INTACT, *LOST, "other history", "forced", "diverged"})
 
 FLAGS = [
-    Flags(name="a", peer_urls=("a",), auto_rejoin=rejoins, auto_resize=resizes)
+    Flags(
+        name="a",
+        peer_urls=("a",),
+        initial_cluster={"a": ("a",)},
+        auto_rejoin=rejoins,
+        auto_resize=resizes,
+    )
     for rejoins, resizes in [(False, False), (True, False), (True, True)]
 ]
 
@@ -186,20 +192,50 @@ def test_a_member_without_data_gives_up_no_last_copy_and_names_a_possible_remedy
             )
             outcome = decide_start(local, flags, reports)
             is_unused = set(others) <= {"empty"} and backups == NoNewerBackup()
-            may_found = bool(new_id and is_unused and (is_dialed is False or not flags.auto_rejoin))
+            may_found = bool(new_id and is_unused and is_dialed is False)
+            # A founder that is late finds the cluster, in which it has never taken part.
+            is_late = new_id and set(others) - {*SILENT, "empty"} == {"forced"}
+            may_found |= bool(is_late and not flags.auto_rejoin)
             assert isinstance(outcome, Bootstrap) == may_found, others
             assert not isinstance(outcome, Join), "it has taken part under this ID"
             if isinstance(outcome, Replace) and incarnation:
                 assert count(others, LEADERS), others
-            if isinstance(outcome, FollowFlags) and new_id and set(others) <= SILENT | LOST:
-                assert backups == NoNewerBackup(), others
-                assert not count(others, SILENT), "a silent founder may have the only data"
+            assert not (isinstance(outcome, JoinByFlags) and new_id), others
             text = advice(outcome, local, flags, reports)
+            if outcome == Exit(Cause.ALREADY_BOOTSTRAPPED, getattr(outcome, "peers", ())):
+                continue  # Its text has the remedies with and without a quorum.
             if "vardctl member" in text:
                 assert count(others, {*LEADERS, "forced"}), others
             if "--force-new-cluster" in text:
                 assert not may_have_quorum(others), others
                 assert reports[outcome.peers[0]].has_directory, others
+
+
+@pytest.mark.parametrize("flags", FLAGS)
+def test_nobody_founds_a_cluster_beside_a_peer_with_data_or_after_a_restore_has_begun(flags):
+    """A restored or grown cluster has other IDs than the flags give."""
+    unstarted = tuple(ListedMember(id, (id,), False) for id in "abc")
+    without_data = {"founder": Report("1", True), "joiner": Report("1", False, is_joiner=True)}
+    peers = without_data | {
+        "silent": NoReport(""),
+        "damaged": Report("1", False),
+        "just restored": Report("2", False, unstarted, member_id="b"),
+        "restored": Report("2", False, members(3), member_id="b"),
+        "unrelated": Report("2", False, members(3)[1:], member_id="b"),
+    }
+    for others, is_dialed, has_begun in product(product(peers, repeat=2), (None, *BOTH), BOTH):
+        local = NoData(
+            new_cluster_id="1",
+            own_urls=[("a",)],
+            is_dialed=is_dialed,
+            has_unfinished_restore=has_begun,
+        )
+        reports = {id: peers[state] for id, state in zip("bc", others, strict=True)}
+        outcome = decide_start(local, flags, reports)
+        may_found = set(others) <= without_data.keys() and is_dialed is False and not has_begun
+        assert isinstance(outcome, Bootstrap) == may_found, others
+        assert isinstance(outcome, Bootstrap | Wait | Exit | Join), others
+        assert may_found or isinstance(outcome, Join) or advice(outcome, local, flags, reports)
 
 
 @pytest.mark.parametrize("other", ["leader", "follower"])

@@ -46,7 +46,7 @@ def test_an_interrupted_move_is_completed_and_loses_nothing(tmp_path):
         assert (data / "vard.db-wal").exists() or not (data / "vard.db").exists()
         set_aside.move_database(data)
         assert {path.name: path.read_text() for path in kept.iterdir()} == FILES
-        assert {path.name for path in data.iterdir()} == {"LOCK", "backups", kept.name}
+        assert {path.name for path in data.iterdir()} == {"backups", kept.name}
     assert number > 10
 
 

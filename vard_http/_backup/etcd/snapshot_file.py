@@ -8,8 +8,11 @@ from itertools import chain
 from pathlib import Path
 from typing import BinaryIO, Final
 
+import msgspec
+
 from vard_http._backup.archive import Chunks, Content
 from vard_http._backup.errors import NoChecksum, TransferError
+from vard_http._backup.etcd.bbolt import DatabaseReader
 from vard_http._backup.etcd.database import (
     alarm_notes,
     as_database,
@@ -20,7 +23,8 @@ from vard_http._backup.etcd.v2_bucket import is_v2_withheld, restore_v2
 from vard_http._backup.recovery.spool import Spool
 from vard_http._backup.target_directory import scratch_parent
 from vard_http._gocompat.bbolt import PAGE_BYTES
-from vard_http._statemachine import ServerMachine
+from vard_http._replica.cluster.join import RemoteMember
+from vard_http._statemachine import MemberRecord, ServerMachine
 from vard_http._statemachine.appliers import encode_chunk
 from vard_http._statemachine.mvcc.log.apply import V3Applier
 from vard_http._statemachine.mvcc.snapshot import encode_rows
@@ -78,6 +82,7 @@ def read_snapshot(
         lacks_v2 = is_from_vard_http and is_v2_withheld(database)
         if is_from_vard_http:
             restore_v2(machine, database, path)
+        members = _read_members(database)
         rows = Spool(target)
         kind = V3Applier.kinds[0]
         with (
@@ -101,7 +106,19 @@ def read_snapshot(
     chunks = _Joined(metadata, rows)
     # 0.13 restores the same file without v2's data, and its members must not join these.
     seed = digest[:8] + ("+v2" if machine.store.index else "")
-    return Content(machine, 0, store.applied, 1, seed, chunks, notes, lacks_v2=lacks_v2)
+    return Content(
+        machine, 0, store.applied, 1, seed, chunks, notes, lacks_v2=lacks_v2, etcd_members=members
+    )
+
+
+def _read_members(database: DatabaseReader) -> list[MemberRecord]:
+    """Returns the members, or none if they cannot be read: a restore replaces them anyway."""
+    try:
+        records = database.bucket(b"members")
+        members = [msgspec.json.decode(value, type=RemoteMember) for _, value in records]
+    except TransferError, msgspec.DecodeError, UnicodeDecodeError, RecursionError:
+        return []
+    return [MemberRecord(member.id, member.peer_urls, member.name) for member in members]
 
 
 def _reject_compressed(file: BinaryIO, path: str) -> None:

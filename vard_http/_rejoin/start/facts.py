@@ -53,6 +53,10 @@ class NoData:
     """The cluster that it may found, unless its flags or old files show that one exists."""
     own_urls: Collection[tuple[str, ...]]
     """The listed peer URLs that resolve to this member's."""
+    is_joiner: bool = False
+    """It has never had data, and has --initial-cluster-state=existing."""
+    has_unfinished_restore: bool = False
+    """A restore has begun in its directory, and --initial-restore will not repeat it."""
     incarnation: Incarnation | None = None
     """That of the old files."""
     backups: Backups = field(default_factory=NoNewerBackup)

@@ -10,6 +10,10 @@ class Cause(Enum):
     """The caller has to find out more: a fact is None, or a peer was not asked or is slow."""
 
     # Without data
+    RESTORE_UNFINISHED = auto()
+    ALREADY_BOOTSTRAPPED = auto()
+    PEER_HAS_DATA = auto()
+    NOT_FOUNDED_YET = auto()
     FOUNDERS_SILENT = auto()
     FOUNDERS_DIFFER = auto()
     UNLISTED_MEMBER = auto()
@@ -109,8 +113,8 @@ class Force:
 
 
 @dataclass(frozen=True)
-class FollowFlags:
-    """Tells the member to found or join a cluster by --initial-cluster-state.
+class JoinByFlags:
+    """Tells the member to join the cluster that --initial-cluster describes.
 
     etcd's checks and messages apply.
     """
@@ -153,7 +157,7 @@ class AwaitCopy:
 Outcome = (
     Resume
     | Force
-    | FollowFlags
+    | JoinByFlags
     | Bootstrap
     | Join
     | Replace

@@ -9,8 +9,8 @@ from vard_http._rejoin.start.outcomes import (
     Bootstrap,
     Cause,
     Exit,
-    FollowFlags,
     Join,
+    JoinByFlags,
     Outcome,
     Replace,
     Wait,
@@ -18,13 +18,15 @@ from vard_http._rejoin.start.outcomes import (
 
 
 def decide(local: NoData, flags: Flags, reports: Reports) -> Outcome:
+    if local.has_unfinished_restore:
+        return Exit(Cause.RESTORE_UNFINISHED)
     peers = responses(reports)
     silent = tuple(url for url in reports if url not in peers)
     with_etcd = tuple(url for url, report in peers.items() if report.etcd_log is not None)
     if with_etcd and not any(report.members for report in peers.values()):
         return Wait(Cause.PEERS_HAVE_ETCD_DATA, with_etcd)
     if not flags.auto_rejoin:
-        return _without_repair(local, peers, silent)
+        return _without_repair(local, flags, peers, silent)
     if rejecting := tuple(url for url, report in peers.items() if report.is_duplicate):
         return Exit(Cause.DUPLICATE, rejecting)
     if foreign := _of_other_incarnation(local, peers):
@@ -34,36 +36,66 @@ def decide(local: NoData, flags: Flags, reports: Reports) -> Outcome:
             return _follow_leader(local, report)
     if too_old := too_old_peers(reports):
         return Wait(Cause.PEER_TOO_OLD, too_old[:1])
-    if local.new_cluster_id is not None and all(report.is_pristine for report in peers.values()):
+    if local.new_cluster_id is not None and not _shows_earlier_cluster(local, peers):
         # A majority is not enough: the one that is silent may have the only copy of the data.
         return Wait(Cause.FOUNDERS_SILENT, silent) if silent else _found(local, flags, peers)
+    if founders := _awaited_founders(local, peers):
+        return Wait(Cause.NOT_FOUNDED_YET, founders)
     return _without_leader(local, peers, silent) if reports else Wait(Cause.NO_PEERS)
 
 
 def _without_repair(
-    local: NoData, peers: Mapping[str, Report], silent: tuple[str, ...]
-) -> Bootstrap | FollowFlags | Wait:
+    local: NoData, flags: Flags, peers: Mapping[str, Report], silent: tuple[str, ...]
+) -> Outcome:
     """Decides without --auto-rejoin: the flags apply, unless a new cluster could hide data.
 
-    That data may be in backups, or with a silent founder. One that starts late finds the backups
-    that the others have written meanwhile.
+    A restored or grown cluster has other IDs than its flags give, so only URLs identify a member.
     """
-    is_founded = any(
-        report.is_leader or (report.members and report.cluster_id == local.new_cluster_id)
-        for report in peers.values()
-    )
     if local.new_cluster_id is None:
-        return FollowFlags()
-    if not (is_founded or isinstance(local.backups, NoNewerBackup)):
+        founders = _awaited_founders(local, peers)
+        return Wait(Cause.NOT_FOUNDED_YET, founders) if founders else JoinByFlags()
+    for url, report in peers.items():
+        if find_used_id(local, report):
+            return Exit(Cause.ALREADY_BOOTSTRAPPED, (url,))
+    founded = {
+        url
+        for url, report in peers.items()
+        if report.has_directory and report.cluster_id == local.new_cluster_id
+    }
+    others = (url for url, report in peers.items() if url not in founded and report.has_had_data)
+    if with_data := tuple(others):
+        return Wait(Cause.PEER_HAS_DATA, with_data)
+    if founded:
+        return Bootstrap()  # It is late, so any backups are those of the running cluster.
+    if not isinstance(local.backups, NoNewerBackup):
         return Wait(Cause.BACKUPS)
     if silent:
-        return FollowFlags() if is_founded else Wait(Cause.FOUNDERS_SILENT, silent)
-    # Founders go on at the same moment, and none would respond to the others' checks of the flags.
-    is_unused = all(
-        report.is_pristine and report.cluster_id == local.new_cluster_id
+        return Wait(Cause.FOUNDERS_SILENT, silent)
+    return _found_unless_called(local, flags, peers)
+
+
+def find_used_id(local: NoData, report: Report) -> str | None:
+    """Returns the ID under which this member has taken part, if the report knows of one."""
+    own = (member for member in report.members if member.peer_urls in local.own_urls)
+    return next((member.id for member in own if member.has_taken_part), None)
+
+
+def _shows_earlier_cluster(local: NoData, peers: Mapping[str, Report]) -> bool:
+    """Returns whether a peer has had data, or expects another cluster than this one to exist."""
+    return any(
+        report.has_had_data or (report.is_joiner and report.cluster_id != local.new_cluster_id)
         for report in peers.values()
     )
-    return Bootstrap() if is_unused else FollowFlags()
+
+
+def _awaited_founders(local: NoData, peers: Mapping[str, Report]) -> tuple[str, ...]:
+    """Returns the URLs of the peers that are about to found the cluster that this member joins.
+
+    They go on only while this member responds too.
+    """
+    if not local.is_joiner or any(peer.has_had_data or peer.members for peer in peers.values()):
+        return ()
+    return tuple(url for url, report in peers.items() if report.is_pristine)
 
 
 def _of_other_incarnation(local: NoData, peers: Mapping[str, Report]) -> tuple[str, ...]:
@@ -103,6 +135,13 @@ def _found(local: NoData, flags: Flags, peers: Mapping[str, Report]) -> Bootstra
     """
     if any(report.cluster_id != local.new_cluster_id for report in peers.values()):
         return Wait(Cause.FOUNDERS_DIFFER)
+    return _found_unless_called(local, flags, peers)
+
+
+def _found_unless_called(
+    local: NoData, flags: Flags, peers: Mapping[str, Report]
+) -> Bootstrap | Wait:
+    """Founds the cluster, unless it has data outside of --initial-cluster, or in backups."""
     # A founder that has passed this check dials the others too.
     is_first = not any(report.members for report in peers.values())
     if is_first and local.is_dialed is None:

@@ -24,7 +24,6 @@ from vard_http._util.logger import Logger
 log = Logger("start")
 
 JOIN_TIMEOUT_SECONDS: Final = 10.0
-BOOTSTRAP_CHECK_TIMEOUT_SECONDS: Final = 1.0
 MAX_RESPONSE_BYTES: Final = 1 << 20
 
 _ID_LIMIT: Final = 1 << 64
@@ -85,21 +84,6 @@ def already_bootstrapped(member: int, name: str, cluster: InitialCluster) -> Dat
     """
     cause = f"member {format_id(member)} has already been bootstrapped, but its directory is empty"
     return DataLost(cause, format_id(member), name, cluster[name])
-
-
-def is_bootstrapped(
-    cluster: InitialCluster, name: str, member: int, make_context: SslContextFactory
-) -> bool:
-    """Returns whether the other members are running and know that `member` has started before.
-
-    In that case the member has lost its data. It must not start from scratch, because it would
-    forget the votes and entries that it has acknowledged.
-    """
-    remote = fetch_cluster(
-        _other_peer_urls(cluster, name), BOOTSTRAP_CHECK_TIMEOUT_SECONDS, make_context, log.debug
-    )
-    listed = remote.members if remote is not None else ()
-    return any(other.id == member and other.has_started for other in listed)
 
 
 def fetch_cluster(

@@ -101,7 +101,7 @@ async def running(directory, *flags):
     loop = asyncio.get_running_loop()
     real_time = loop.time
     with mock.patch.object(handler, "serve", wraps=handler.serve) as serve:
-        async with Member(config) as member:
+        async with Member(config, may_be_called=False) as member:
             bed = Testbed(member, serve.call_args.args[1])
             loop.time = lambda: real_time() + bed.skipped_seconds
             await until(lambda: member.replica.cluster.version)

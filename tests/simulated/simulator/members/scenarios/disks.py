@@ -50,7 +50,7 @@ def ignoring_silent_founders():
     """Lets members found a cluster as those of 0.13 do, whose directories still occur."""
     decide = without_data._without_repair
     return mock.patch.object(
-        without_data, "_without_repair", lambda local, peers, silent: decide(local, peers, ())
+        without_data, "_without_repair", lambda *facts: decide(*facts[:-1], silent=())
     )
 
 

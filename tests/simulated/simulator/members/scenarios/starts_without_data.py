@@ -34,7 +34,10 @@ async def _lists_only_itself(cluster, disks, rng):
     b.boot(disks.current.images[b.name])
     a.boot({}, auto_rejoin=True, initial_cluster=f"{a.name}={a.peer_url}")
     await a.waits("is not in --initial-cluster has data")
-    a.boot(initial_cluster_state="existing")
+    a.boot({}, auto_rejoin=False)
+    await asyncio.sleep(15)
+    await a.waits("is not in --initial-cluster has data")
+    a.boot(auto_rejoin=True, initial_cluster_state="existing")
     await a.waits("has no other member")
 
 

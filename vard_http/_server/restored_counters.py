@@ -1,0 +1,54 @@
+"""Raises v2's index and v3's revision by the clock, before a restored cluster serves.
+
+`vard-http restore` must give the same data on every machine, so it cannot use the time, and two
+restores of one file would give out the same counters. It therefore leaves an empty node in the v2
+store. The first member that is ready writes the new counter there, and any member applies it.
+"""
+
+import asyncio
+from functools import partial
+from typing import Final
+
+from vard_http._replica import ReplicaError, ServerReplica, await_callback
+from vard_http._statemachine import ApplierCommand, bump
+from vard_http._statemachine.members import RESTORED_COUNTER_PATH
+from vard_http._statemachine.mvcc.log.apply import KIND_BUMP
+from vard_http._statemachine.v2 import Command, CompareAndSwap, Node, StoreError
+from vard_http._util import clocks
+from vard_http._util.logger import Logger
+
+log = Logger("start")
+
+RETRY_SECONDS: Final = 0.05
+
+
+async def raise_restored_counters(replica: ServerReplica) -> None:
+    """Returns once the counters are raised, or at once if no restore has asked for that."""
+    while (command := _next_step(replica)) is not None:
+        try:
+            await await_callback(partial(replica.proposals.propose, command))
+        except ReplicaError, StoreError:  # Another member may have been faster.
+            await asyncio.sleep(RETRY_SECONDS)
+            continue
+        if isinstance(command, ApplierCommand):
+            log.info(
+                "raised the restored counters",
+                revision=replica.mvcc.revisions.revision,
+                v2_index=replica.store.index,
+            )
+
+
+def _next_step(replica: ServerReplica) -> Command | ApplierCommand | None:
+    """Returns the command that is due. Each has no effect if it is applied late or twice."""
+    node = replica.store.peek(RESTORED_COUNTER_PATH)
+    if not (isinstance(node, Node) and replica.supports(KIND_BUMP)):
+        return None
+    if not node.value:
+        now_ns = clocks.time_ns()
+        highest = max(replica.store.index, replica.mvcc.revisions.revision)
+        value = b"%d" % bump.counter_after_restore(highest, now_ns)
+        return CompareAndSwap(now_ns, RESTORED_COUNTER_PATH, value, prev_index=node.modified)
+    counter = int(node.value)
+    if replica.store.index >= counter:
+        return None
+    return ApplierCommand(KIND_BUMP, bump.encode(bump.Bump(counter, counter)))
