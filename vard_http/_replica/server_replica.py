@@ -41,7 +41,10 @@ class ServerReplica(Replica[ServerMachine]):
 
     @cached_property
     def protection(self) -> Protection:
-        return Protection(self.store, self.v3, self.settings.unauthenticated_api)
+        settings = self.settings
+        return Protection(
+            self.store, self.v3, settings.unauthenticated_api, serves_v2=settings.serves_v2
+        )
 
     @property
     def mvcc(self) -> MvccStore:

@@ -37,6 +37,7 @@ class ReplicaSettings(msgspec.Struct, frozen=True):
     """A read that blocks a compaction for longer than this is aborted."""
     download_timeout: float = 600.0
     starts_as_standby: bool = False
+    serves_v2: bool = True
     unauthenticated_api: str = "none"
     recovers_from_quota: bool = False
     memory_limit_bytes: int = 0

@@ -149,6 +149,7 @@ def _load_opened(
             compacted_read_timeout=config.compacted_read_timeout / 1e9,
             download_timeout=config.download_timeout / 1e9,
             claimed_version=config.claim_version,
+            serves_v2=config.enable_v2,
             unauthenticated_api=config.unauthenticated_api,
             starts_as_standby=bool(config.standby_of),
             recovers_from_quota=config.quota_mode == "recover",

@@ -1,7 +1,8 @@
 """Says whose accounts protect each API, and what a known client may read there.
 
 v2 and v3 have separate users. Once either API has authentication, the other admits only that API's
-root until it has its own. A member decides this before it proposes, so no command depends on it.
+root until it has its own. An API that is switched off has no say over the other. A member decides
+this before it proposes, so no command depends on it.
 """
 
 from collections.abc import Callable
@@ -80,7 +81,10 @@ NO_V2_KEYS: Final = V2Rights(())
 class Protection:
     """Reads the accounts of both APIs. `open_api` names one that is left open on purpose."""
 
-    def __init__(self, v2: Store, v3: V3Applier, open_api: str = "none") -> None:
+    def __init__(
+        self, v2: Store, v3: V3Applier, open_api: str = "none", *, serves_v2: bool = True
+    ) -> None:
+        self._serves_v2 = serves_v2
         self._v2 = v2
         self.v2_accounts = Accounts(v2, counts_gets=False)
         self.v3 = v3
@@ -105,8 +109,25 @@ class Protection:
         return has_v3_auth and self._open_api != "v2" and not self.v2_accounts.enabled
 
     def v3_needs_v2_root(self) -> bool:
-        has_v2_auth = self._v2.peek_auth_enabled()
+        has_v2_auth = self._serves_v2 and self._v2.peek_auth_enabled()
         return has_v2_auth and self._open_api != "v3" and not self.v3_accounts.enabled
+
+    def v3_root_owns_v2(self) -> bool:
+        """Returns whether v3's root needs no v2 login for v2's data, because v2 is switched off."""
+        return not self._serves_v2 and self.v3_accounts.enabled
+
+    def ignores_guest(self, guest: auth_model.Role | None) -> bool:
+        """Returns whether the role guest has etcd's default rights, which v3's auth overrides.
+
+        etcd creates it with access to all keys. Nobody has chosen that for a cluster with v3 users.
+        """
+        if guest is None or not self.v3_accounts.enabled or self._open_api == "v2":
+            return False
+        return auth_model.has_full_permissions(guest)
+
+    def guest_rights(self, guest: auth_model.Role | None) -> V2Rights:
+        """Returns what the role guest gives a client without a login, while v2 has auth."""
+        return V2Rights(() if guest is None or self.ignores_guest(guest) else (guest,), True)
 
     def is_v2_root(self, identity: Identity) -> bool:
         user = self._v2_user(identity)
@@ -122,10 +143,11 @@ class Protection:
         if not self.v2_accounts.enabled:
             return ALL_V2_KEYS
         user = self._v2_user(identity)
-        if user is None and identity.v2_user:
+        if user is not None:
+            return V2Rights(tuple(filter(None, map(self.v2_accounts.role, user.roles or ()))))
+        if identity.v2_user:
             return NO_V2_KEYS
-        names = (auth_model.GUEST,) if user is None else user.roles or ()
-        return V2Rights(tuple(filter(None, map(self.v2_accounts.role, names))), user is None)
+        return self.guest_rights(self.v2_accounts.role(auth_model.GUEST))
 
     def v3_rights(self, identity: Identity) -> UserPermissions:
         """Returns a client's v3 permissions. The object stays the same until they may shrink."""

@@ -42,7 +42,7 @@ class Access(enum.Enum):
     V3_RIGHTS = "needs a permission or role root of v3"
     V3_LOGIN = "needs a token or password, and shows what that user may read"
     ANY_LOGIN = "needs a user of an API that has auth on and is served"
-    ADMINISTRATOR = "needs role root in each API whose auth is on"
+    ADMINISTRATOR = "needs role root in each API whose auth is on; with v2 off, v3's is enough"
 
 
 class Probe(NamedTuple):
@@ -235,6 +235,11 @@ class Setup(NamedTuple):
     v3_auth: bool
     v2_served: bool
 
+    @property
+    def is_open(self) -> bool:
+        """An API that is switched off has no say."""
+        return not (self.v3_auth or (self.v2_auth and self.v2_served))
+
     def __str__(self) -> str:
         return "+".join(name for name, on in self._asdict().items() if on) or "nothing"
 
@@ -319,7 +324,7 @@ def test_every_route_and_rpc_has_an_expectation() -> None:
 
 def is_allowed(allowed: Access, setup: Setup, logged_in_to: str) -> bool:
     """Returns whether a user without roles is accepted. `logged_in_to` is "v2", "v3" or ""."""
-    is_open = not (setup.v2_auth or setup.v3_auth)
+    is_open = setup.is_open
     is_v2_user = logged_in_to == "v2" and setup.v2_auth
     is_v3_user = logged_in_to != "" and setup.v3_auth  # Both have the same name and password.
     return {
@@ -330,7 +335,7 @@ def is_allowed(allowed: Access, setup: Setup, logged_in_to: str) -> bool:
         Access.V3_RIGHTS: is_open,
         Access.V3_LOGIN: is_open or is_v3_user,
         Access.ANY_LOGIN: is_open or is_v3_user or (is_v2_user and setup.v2_served),
-        Access.ADMINISTRATOR: is_open,
+        Access.ADMINISTRATOR: not (setup.v2_auth or setup.v3_auth),
     }[allowed]
 
 
@@ -361,13 +366,14 @@ def test_routes_reject_callers_without_permission(server: Server, setup: Setup) 
 def test_an_administrator_is_root_in_each_api_whose_auth_is_on(
     server: Server, setup: Setup
 ) -> None:
+    needs_v2_root = setup.v2_auth and (setup.v2_served or not setup.v3_auth)
     callers = {
         basic("root"): True,
         basic("v2admin"): not setup.v3_auth,
-        basic("v3admin"): not setup.v2_auth,
+        basic("v3admin"): not needs_v2_root,
     }
     if setup.v3_auth:
-        callers[log_in(server, "v3admin")] = not setup.v2_auth
+        callers[log_in(server, "v3admin")] = not needs_v2_root
         callers["forged.1"] = False
     for probe in itertools.chain(*ROUTES.values()):
         if probe.allowed is Access.ADMINISTRATOR and (setup.v2_served or not probe.needs_v2):
@@ -404,7 +410,7 @@ def test_rpcs_reject_callers_without_permission(server: Server, setup: Setup) ->
     callers = {"": ""}
     if setup.v3_auth:
         callers["v3"] = log_in(server, "norole")
-    elif not setup.v2_auth:
+    elif setup.is_open:
         # All RPCs are open and many would change the member, so two samples must suffice.
         rpcs = [rpc for rpc in rpcs if short_name(rpc) in ("KV/Range", "Cluster/MemberRemove")]
     mismatches = []
@@ -424,7 +430,7 @@ def test_rpcs_reject_callers_without_permission(server: Server, setup: Setup) ->
 
 
 async def test_websockets_reject_callers_without_permission(server: Server, setup: Setup) -> None:
-    if not (setup.v2_auth or setup.v3_auth):
+    if setup.is_open:
         pytest.skip("all RPCs are open without auth")
     callers = {"": ()}
     if setup.v3_auth:

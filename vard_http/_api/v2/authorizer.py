@@ -54,6 +54,10 @@ class KeysAuthorizer:
         return self.accounts.enabled_uncounted or self.needs_v3_root()
 
     @property
+    def v3_root_owns_v2(self) -> bool:
+        return self._protection is not None and self._protection.v3_root_owns_v2()
+
+    @property
     def denial(self) -> str:
         """Returns what a client is told that lacks a permission."""
         return _ONLY_V3_ROOT if self.needs_v3_root() else _INSUFFICIENT
@@ -95,6 +99,8 @@ class KeysAuthorizer:
     def guest_rights(self) -> V2Rights:
         """Returns what a client without credentials may do, if authorization is required."""
         guest = None if self.needs_v3_root() else self.accounts.role(GUEST)
+        if self._protection is not None:
+            return self._protection.guest_rights(guest)
         return V2Rights((guest,) if guest else (), is_guest=True)
 
     def watch_rights(self, client: Hashable) -> WatchRights:

@@ -87,6 +87,12 @@ ROOT_ROLE: Final = Role(ROOT, FULL_PERMISSIONS)
 GUEST_ROLE: Final = Role(GUEST, FULL_PERMISSIONS)
 
 
+def has_full_permissions(role: Role) -> bool:
+    """Returns whether a role may read and write the pattern /*, which matches all keys."""
+    granted = role.permissions
+    return b"/*" in (granted.read or ()) and b"/*" in (granted.write or ())
+
+
 def with_root_role(user: User) -> User:
     """Returns the user, with the root role added if it is the root user."""
     roles = user.roles or ()
