@@ -262,7 +262,7 @@ def copy_directory(source: Path, wal_dir: Path | None, target: Path) -> Sequence
                 plan = plan_cluster("default", "", token, etcd)
                 imported = convert_directory(etcd, target, plan)
                 notes = imported.notes
-                if len(etcd.read_cluster().members) > 1:
+                if len(etcd.cluster.members) > 1:
                     notes = [*notes, "as with etcdctl, the copy lacks writes if this member lagged"]
             position = describe_position(imported.revision, imported.v2_index)
         else:

@@ -3,6 +3,7 @@
 etcd ignores these or logs a warning, and the operator goes on relying on them.
 """
 
+import os
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Final
@@ -57,7 +58,7 @@ def check_effects(config: Config, raw_values: Mapping[str, RawValue], *, gateway
 
 def _without_effect(config: Config, *, gateway: bool) -> Iterator[_Finding]:
     is_proxy = config.proxy != "off"
-    if config.wal_dir and not any(Path(config.wal_dir).glob("*.wal")):
+    if config.wal_dir and not _has_replaced_etcd(config):
         yield "wal-dir", "it has no log of etcd, and this server's is in --data-dir; remove it"
     v2v3 = "experimental-enable-v2v3"
     yield v2v3, f"{ETCD_SETTINGS[v2v3].no_effect}; remove it"
@@ -68,6 +69,13 @@ def _without_effect(config: Config, *, gateway: bool) -> Iterator[_Finding]:
             yield name, "a proxy or gateway has no data of its own; set it on the members instead"
     for side in tls_sides(config):
         yield from _tls_findings(config, side, is_proxy or (gateway and side.name == "peer"))
+
+
+def _has_replaced_etcd(config: Config) -> bool:
+    """Returns whether etcd has used --wal-dir or the data directory, so that the flag was its."""
+    data_dirs = filter(None, (config.data_dir, config.etcd_default_dir))
+    traces = (Path(each, name) for each in data_dirs for name in ("member", "vard.db-etcd"))
+    return any(Path(config.wal_dir).glob("*.wal")) or any(map(os.path.exists, traces))
 
 
 def _tls_findings(config: Config, side: TlsSide, is_for_upstream: bool) -> Iterator[_Finding]:

@@ -9,6 +9,7 @@ A purge (_statemachine/purges.py) only hides old values. Their bytes can remain 
 | the Raft log | by compacting it past the purge and the entries that share a row with it |
 | replaced v3 stores, and deleted keys in the stored index | by deleting them |
 | the key history tables | by `scrub`, one span at a time |
+| etcd's files, after a start on them | by `erase_other_copies` |
 | free pages, unused parts of pages, the write-ahead log | by copying the database file |
 
 Erasure is due as long as ERASED_FILE does not contain the index of the last purge. So it is
@@ -17,6 +18,7 @@ repeated after a crash, and it also runs on a member that received the purge in 
 
 import asyncio
 import contextlib
+from collections.abc import Awaitable, Callable
 from functools import partial
 from pathlib import Path
 from typing import Final
@@ -46,7 +48,12 @@ class HistoryEraser:
     purge is not finished yet, or is empty.
     """
 
-    def __init__(self, replica: ServerReplica) -> None:
+    def __init__(
+        self,
+        replica: ServerReplica,
+        erase_other_copies: Callable[[], Awaitable[None]] | None = None,
+    ) -> None:
+        self._erase_other_copies = erase_other_copies
         self._replica = replica
         (self._purges,) = (
             applier for applier in replica.machine.appliers if isinstance(applier, PurgeApplier)
@@ -83,6 +90,8 @@ class HistoryEraser:
         if self._rows_deleted_index != index:
             await self._delete_rows()
             self._rows_deleted_index = index
+        if self._erase_other_copies is not None:
+            await self._erase_other_copies()
         # Check the space first: this is retried forever, and each attempt may change the leader.
         await replica.disk.run_job(storage.require_space_for_copy)
         await self._stagger_rewrite()

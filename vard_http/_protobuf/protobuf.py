@@ -18,7 +18,6 @@ Decoding takes time linear in the size of the input. Clients see the decoding er
 match those of etcd's generated code.
 """
 
-import enum
 import functools
 import types
 import typing
@@ -525,7 +524,7 @@ def _read_irregular_field(
 ) -> int:
     """Handles a tag that `_readers` does not list, and returns the position after the field.
 
-    It reads an unpacked element of a repeated enum, skips an unknown field, and rejects a known
+    It reads an unpacked element of repeated numbers, skips an unknown field, and rejects a known
     field that has the wrong wire type.
     """
     number = tag >> _WIRE_TYPE_BITS
@@ -537,7 +536,7 @@ def _read_irregular_field(
     for field in fields(message):
         if field.number != number:
             continue
-        if wire_type == _VARINT and field.repeated and isinstance(field.kind, enum.EnumType):
+        if wire_type == _VARINT and field.repeated and field.is_number:
             value, position = read_varint(data, position)
             values.setdefault(field.name, []).append(_as_number(field.kind, value))
             return position

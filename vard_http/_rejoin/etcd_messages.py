@@ -1,19 +1,24 @@
 """Says why a member does not start on etcd's data, and what to do."""
 
+from collections.abc import Iterable
+from typing import Final
+
 from vard_http._rejoin.report import EtcdLog, NoReport, Report, Reports
+from vard_http._rejoin.start.etcd_choice import Dispute, covers_all_quorums
 from vard_http._rejoin.start.facts import EtcdData
-from vard_http._rejoin.start.from_etcd import covers_all_quorums, etcd_logs, latest_log
+from vard_http._rejoin.start.from_etcd import choice_of, etcd_logs, latest_log
 from vard_http._rejoin.start.outcomes import Cause, Reason
 from vard_http._util.shell import shell_word
+
+_RETURN: Final = "docs/guides/migration.md#etcds-old-files"
+_OFFLINE_IMPORT: Final = "stop all members, and follow docs/guides/migration.md#the-offline-import"
 
 
 def explain(reason: Reason, local: EtcdData, reports: Reports) -> str:
     latest = latest_log(local, reports)
     logs = [local.log, *etcd_logs(local, reports).values()]
-    offline = (
-        "stop all members, and follow docs/guides/migration.md#the-offline-import with the"
-        f" directories of {', '.join(sorted(log.name for log in logs))}"
-    )
+    choice = choice_of(local, reports)
+    offline = f"{_OFFLINE_IMPORT} with the directories of {_names(logs)}"
     match reason.cause:
         case Cause.ETCD_MEMBERS_MISSING:
             missing = "; ".join(f"{url} ({_describe(reports[url])})" for url in reason.peers)
@@ -22,12 +27,33 @@ def explain(reason: Reason, local: EtcdData, reports: Reports) -> str:
                 "all of etcd's members must compare their logs; stop etcd and start vard-http at"
                 f" {missing}. The way to go on without them is `vard-http import`: {offline}{risk}"
             )
-        case Cause.ETCD_LOGS_IN_DOUBT:
-            doubts = "; ".join(f"{log.name}: {_doubt(log)}" for log in logs if not log.is_usable)
+        case Cause.ETCD_COMPARING:
+            return f"{', '.join(reason.peers)} still compares its directory with the others"
+        case Cause.ETCD_DISPUTE if choice.dispute is not None:
             return (
-                f"etcd's files may lack acknowledged writes ({doubts}). If etcd has crashed, let it"
-                " serve again and stop it with SIGTERM. If the files are damaged, take that risk"
+                f"{describe_dispute(choice.dispute)}. To go on with the side that has the data"
+                f" which etcd served last, {_OFFLINE_IMPORT} with only its directories"
+            )
+        case Cause.ETCD_LOGS_IN_DOUBT:
+            unusable = (log for log in choice.logs if not log.is_usable)
+            doubts = "; ".join(f"{log.name}: {_doubt(log)}" for log in unusable)
+            return (
+                f"etcd's files may lack acknowledged writes ({doubts}). Let etcd serve again, and"
+                " stop it with SIGTERM. If that does not help, the files are damaged; take the risk"
                 f" with `vard-http import --allow-loss`: {offline}"
+            )
+        case Cause.ETCD_COPY_NOT_FORCED:
+            return (
+                f"{local.directory} is a copy by `etcdctl backup`, which belongs to no cluster;"
+                " start on it once with --force-new-cluster"
+            )
+        case Cause.ETCD_SEPARATE_STORE:
+            return (
+                f"etcd has run on {local.directory} as a store of its own, whose only member is"
+                f" {', '.join(local.log.members[0].peer_urls)}, and has ignored that"
+                " --initial-cluster lists several. Each of those machines may have different keys."
+                " To serve this store as before, list only this member there. To form one cluster,"
+                " do so on each machine, and merge the stores with `vard-http import --from`"
             )
         case Cause.ETCD_SUPERSEDED:
             return (
@@ -36,7 +62,7 @@ def explain(reason: Reason, local: EtcdData, reports: Reports) -> str:
                 " has used them before. To continue with that member's data,"
                 f" {_drop_etcd(local.directory)}: this member then repairs itself, or logs how to"
                 " replace it. To continue with etcd's, stop all members, and move vard.db* away on"
-                " each"
+                f" each ({_RETURN})"
             )
         case Cause.OTHERS_AHEAD:
             return (
@@ -46,10 +72,31 @@ def explain(reason: Reason, local: EtcdData, reports: Reports) -> str:
         case Cause.REMOVED_FROM_ETCD:
             return (
                 f"{local.directory} is the directory of a member that was removed from etcd's"
-                f" cluster; to use this machine again, {_drop_etcd(local.directory)}"
+                f" cluster, according to the log of {latest.name}; if that has the data which etcd"
+                f" served last, {_drop_etcd(local.directory)} to use this machine again"
             )
         case _:
-            return f"{latest.name} has the latest log, and imports it"
+            importer = choice.latest if len(choice.logs) > 1 else latest
+            return f"{importer.name} has the latest log, and imports it"
+
+
+def describe_dispute(dispute: Dispute) -> str:
+    """Names the directories that disagree, and says what each side has."""
+    sides = "; ".join(
+        f"{log.name} ends at entry {log.last_entry[1]} of term {log.last_entry[0]}, and at revision"
+        f" {log.revision}"
+        for log in (*dispute.minority, *dispute.others)
+    )
+    cause = (
+        "their v3 keys differ at the same revision, so one side is damaged"
+        if dispute.is_about_keys
+        else "they have committed different entries, as after a restore or a forced start"
+    )
+    return f"{_names(dispute.minority)} disagrees with {_names(dispute.others)}: {cause} ({sides})"
+
+
+def _names(logs: Iterable[EtcdLog]) -> str:
+    return ", ".join(sorted(log.name for log in logs))
 
 
 def explain_two_stores(data_dir: str) -> str:
@@ -58,7 +105,7 @@ def explain_two_stores(data_dir: str) -> str:
         f" {data_dir}/member, which it was not made from, or on which etcd has run since."
         " Each may have writes that the other lacks. To continue with this server's,"
         f" {_drop_etcd(data_dir)}. To continue with etcd's, stop all members, and move"
-        f" {shell_word(data_dir)}/vard.db* away on each"
+        f" {shell_word(data_dir)}/vard.db* away on each ({_RETURN})"
     )
 
 

@@ -57,6 +57,15 @@ class ListedMember(msgspec.Struct, frozen=True):
         return self.has_published or self.acknowledged > 0
 
 
+class Comparison(msgspec.Struct, frozen=True):
+    """Holds what the owner of one directory of etcd has found out, given another's EtcdLog."""
+
+    has_committed_entries: bool
+    """Its log contains the other's committed entries."""
+    keys: str
+    """A digest of its v3 keys at the revisions that both databases have, or "" without any."""
+
+
 class EtcdLog(msgspec.Struct, frozen=True, kw_only=True):
     """Describes etcd's files on a member that has no data of its own yet."""
 
@@ -65,13 +74,27 @@ class EtcdLog(msgspec.Struct, frozen=True, kw_only=True):
     name: str
     last_entry: tuple[int, int]
     """The term and the index at which the log ends, committed or not."""
+    committed: tuple[int, int] = (0, 0)
+    """The term and the index of the last entry that it knew to be committed."""
+    last_request: EntryDigest | None = None
+    """The last of the committed entries that is not empty, and so is unique to this history."""
     revision: int
+    compacted: int = 0
     members: tuple[ListedMember, ...]
     """This and `removed` are as of `last_entry`."""
     removed: frozenset[Id] = frozenset()
     fingerprint: str
     doubt: str = ""
-    """Why the log may lack entries that the member has acknowledged."""
+    """Why the files may differ from what the member has acknowledged or served."""
+    is_copy: bool = False
+    """`etcdctl backup` has written the files."""
+    is_marked_corrupt: bool = False
+    comparisons: Mapping[str, Comparison] = {}
+    """By the fingerprints of the other members' files."""
+
+    @property
+    def voters(self) -> set[str]:
+        return {member.id for member in self.members if member.is_voter}
 
     @property
     def lists_itself(self) -> bool:
@@ -80,8 +103,12 @@ class EtcdLog(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def is_usable(self) -> bool:
         """Returns whether a cluster could begin with this log, and its member as the leader."""
-        voters = (member.id for member in self.members if member.is_voter)
-        return not self.doubt and self.member_id in voters
+        return not self.doubt and self.member_id in self.voters
+
+    def expects(self, member_id: str) -> bool:
+        """Returns whether a member's files count. A learner may never have been started."""
+        listed = (member for member in self.members if member.id == member_id)
+        return any(member.is_voter or member.has_published for member in listed)
 
     def others(self, member_id: str) -> list[ListedMember]:
         return [member for member in self.members if member.id != member_id and member.peer_urls]

@@ -44,6 +44,7 @@ from vard_http._replica.maintenance.log_gap import close_log_gap
 from vard_http._replica.maintenance.scrub import scrub
 from vard_http._resize.messages import RESIZE
 from vard_http._resize.service import ResizeService
+from vard_http._server.after_etcd import AfterEtcd
 from vard_http._server.backups import make_backups
 from vard_http._server.fairness import SYNC_TIME, ClusterFairness, share_metrics
 from vard_http._server.routes import member_routes, standby_route
@@ -193,6 +194,12 @@ def rejoin(
             detector.run,
         ],
     )
+
+
+def after_etcd(after: AfterEtcd) -> Feature:
+    if not after.origin:
+        return Feature()
+    return Feature(jobs=[after.warn_of_closed_apis, after.move_files], last_jobs=[after.finish])
 
 
 def resize(replica: ServerReplica, config: Config) -> Feature:

@@ -38,6 +38,7 @@ from vard_http._replica.errors import DataLost
 from vard_http._replica.start import load_replica
 from vard_http._resize.joining import become_voter, request_addition
 from vard_http._server import features
+from vard_http._server.after_etcd import AfterEtcd
 from vard_http._server.backups import check_backup_settings, expect_old_backups
 from vard_http._server.discovery import discover_cluster
 from vard_http._server.features import BackgroundJob
@@ -436,7 +437,8 @@ class Member:
     def _add_features(self) -> None:
         config = self.config
         replica = self.replica
-        self.eraser = HistoryEraser(replica)
+        after_etcd = AfterEtcd(replica, config)
+        self.eraser = HistoryEraser(replica, after_etcd.erase_files)
         self._standby = StandbyService(replica, config, self.v3.quota_bytes)
         self._loss_detector = LossDetector(
             replica,
@@ -460,6 +462,7 @@ class Member:
         self._install(features.stall_detection())
         self._install(features.backups(replica, config, self._standby))
         self._install(features.rejoin(replica, config, self.peer_tls, self._loss_detector))
+        self._install(features.after_etcd(after_etcd))
         self._install(features.resize(replica, config))
         self._install(features.standby(self._standby))
         self._install(

@@ -104,7 +104,8 @@ def test_no_damage_costs_a_write_in_silence(snapshot_count):
         assert losses == {}
 
 
-def test_a_database_that_lacks_only_its_last_revisions_is_rejected():
+@pytest.mark.parametrize("lost", [0, 1, 2])
+def test_a_database_that_lacks_any_revision_is_rejected(lost):
     with start_server("etcd") as etcd:
         for number in range(3):
             v3.put(etcd, f"k{number}", "value")
@@ -115,7 +116,7 @@ def test_a_database_that_lacks_only_its_last_revisions_is_rejected():
             buckets = {name: list(reader.bucket(name)) for name in reader.buckets}
         database.write_bytes(bbolt_file(buckets))
         assert silently_lost(data, {(v3, "k2"): "value"}) == []
-        buckets[b"key"].pop()
+        buckets[b"key"].pop(lost)
         database.write_bytes(bbolt_file(buckets))
         assert silently_lost(data, {(v3, "k2"): "value"}) is None
 

@@ -1,10 +1,11 @@
-"""The import of a killed etcd equals what that etcd has after a restart.
+"""The import of a killed etcd equals what that etcd has served last.
 
 IMPORT_SEEDS=0:200 runs more histories. The etcd is the first one on the PATH.
 """
 
 import os
 import random
+import shutil
 import subprocess
 
 import pytest
@@ -17,6 +18,8 @@ from tests.harness.samples.etcd_histories import KEEP_ALARMS, History, content_o
 from tests.harness.servers.processes import Server, start_server
 from tests.harness.servers.stable_clusters import STABLE_LEADER
 from tests.harness.servers.transfers import EXACT, run
+from vard_http._backup.etcd.directory import open_directory
+from vard_http._backup.etcd.files import EtcdFiles
 from vard_http._protobuf import messages as pb
 
 pytestmark = pytest.mark.etcd
@@ -39,19 +42,33 @@ def create(server, command, *arguments):
     return run(command, *exact, *arguments, flag, server.directory / "data", cluster)
 
 
-def assert_exact_import(etcd, *flags):
-    """Kills etcd, and returns its `download` after a restart."""
-    if etcd.alive:
-        etcd.kill()
+def assert_imported_as(downloaded, data_dir, *flags):
     with Server("vard", extra_flags=KEEP_ALARMS) as imported:
-        output = create(imported, "import", "--data-dir", etcd.directory / "data", *flags)
+        output = create(imported, "import", "--data-dir", data_dir, *flags)
         # A server with an alarm is never healthy, so `download` does the waiting.
         imported.spawn()
-        etcd.spawn()
-        downloaded = download(etcd)
         expected = content_of(*downloaded)
         assert content_of(*download(imported)) == expected
     assert ("alarm disarm" in output) == bool(expected["alarms"])
+
+
+def assert_exact_import(etcd, *flags):
+    """Imports the files as a kill would leave them now, and returns etcd's `download`."""
+    killed = etcd.directory / "killed"
+    shutil.copytree(etcd.directory / "data", killed)
+    if not etcd.alive:
+        etcd.spawn()
+    downloaded = download(etcd)
+    with open_directory(EtcdFiles(killed)) as directory:
+        is_unknown = "do not show whether etcd has accepted" in directory.doubt
+    if is_unknown:
+        # The remedy is to let etcd decide.
+        etcd.kill()
+        etcd.spawn()
+        downloaded = download(etcd)
+        etcd.terminate()
+        killed = etcd.directory / "data"
+    assert_imported_as(downloaded, killed, *flags)
     return downloaded
 
 
@@ -67,7 +84,10 @@ def test_a_random_history_is_imported_and_restored_exactly(seed, tmp_path):
             history = History(rpc, rng)
             history.add_accounts()
             history.run(80, commits=True)
-            history.run(250, commits=False)
+            # etcd 3.4 then writes its database without advancing the consistent index.
+            history.run(rng.randrange(20), commits=False)
+            download(etcd)
+            history.run(rng.choice((0, 10, 250)), commits=False)
         snapshot, hashed = assert_exact_import(etcd, "--etcd-version", etcd_version())
     (tmp_path / "saved.db").write_bytes(snapshot)
     with Server("vard", extra_flags=KEEP_ALARMS) as restored:

@@ -4,10 +4,18 @@ import contextlib
 import json
 import os
 import shutil
+import subprocess
 
 import pytest
 
-from tests.e2e.migration.replacement import checksums, replace_program
+from tests.e2e.migration.replacement import (
+    checksums,
+    data_of,
+    replace_program,
+    return_to_etcds_files,
+    start_as,
+    stopped_etcd,
+)
 from tests.harness.clients import v2, v3
 from tests.harness.clients.etcd_tools import etcdctl
 from tests.harness.servers.cluster import running_cluster
@@ -18,6 +26,7 @@ from tests.harness.servers.repairs import (
     assert_healthy,
     damage,
     failure_of,
+    force,
     learners,
     wait_for_log,
 )
@@ -29,19 +38,6 @@ from vard_http.embed import Server as EmbeddedServer
 pytestmark = pytest.mark.etcd
 
 NO_RECONFIG_CHECK = "--strict-reconfig-check=false"
-
-
-def data_of(server):
-    return server.directory / "data"
-
-
-@contextlib.contextmanager
-def stopped_etcd(*flags):
-    with start_server("etcd", flags) as server:
-        v2.write(server, "key", "old")
-        v3.put(server, "key", "old")
-        server.terminate()
-        yield server
 
 
 @contextlib.contextmanager
@@ -62,27 +58,22 @@ def assert_serves(server, value="old"):
     assert (v2.value_of(server, "key", quorum=True), v3.get(server, "key")) == (value, value)
 
 
-def start_as(kind, server):
-    if server.alive:
-        server.terminate()
-    server.kind = kind
-    server.start()
-
-
 @pytest.mark.ci
-def test_a_cluster_serves_etcds_data_with_its_members_and_leaves_its_files_alone():
+def test_a_cluster_serves_etcds_data_with_its_members_and_leaves_its_files_until_a_write():
     with stopped_cluster() as servers:
         before = [checksums(server) for server in servers]
         replace_program(servers)
         for server in servers:
             assert_serves(server)
-        assert_healthy(servers)
         listed = {(each["id"], each["name"], *each["peerURLs"]) for each in members(servers[0])}
         endpoints = [server.endpoint for server in servers]
         assert listed == {(each.member_id, each.name, each.peer_url) for each in endpoints}
         servers[0].restart()
         assert_serves(servers[0])
         assert [checksums(server) for server in servers] == before
+        assert_healthy(servers)
+        for server in servers:
+            wait_until((data_of(server) / "member").is_file, "the write has outdated etcd's files")
 
 
 def test_watches_ttls_leases_and_both_apis_passwords_continue():
@@ -233,6 +224,7 @@ def test_a_cluster_that_has_grown_since_keeps_its_founder_from_importing_again()
         joiner.spawn()
         wait_until(lambda: all(each["name"] for each in members(founder)), "the joiner has started")
         founder.kill()
+        return_to_etcds_files(founder)
         for path in data_of(founder).glob("vard.db*"):
             path.unlink()
         founder.extra_flags = (cluster, "--initial-cluster-state=existing")
@@ -312,6 +304,117 @@ def test_a_learner_stays_one():
         assert [each["name"] for each in learners(voter)] == ["learner"]
 
 
+def test_a_learner_that_has_never_started_is_not_waited_for_and_can_join():
+    with start_server("etcd", [NO_RECONFIG_CHECK]) as voter, Server("vard") as learner:
+        url = learner.endpoint.peer_url
+        v3.post_v3(voter, "cluster/member/add", peerURLs=[url], isLearner=True)
+        v3.put(voter, "key", "old")
+        start_as("vard", voter)
+        assert len(learners(voter)) == 1
+        assert (data_of(voter) / "member").is_dir()
+        v3.put(voter, "key", "new")
+        wait_until((data_of(voter) / "member").is_file, "the write has outdated etcd's files")
+        learner.extra_flags = (
+            "--name=learner",
+            f"--initial-cluster=default={voter.endpoint.peer_url},learner={url}",
+            "--initial-cluster-state=existing",
+        )
+        learner.spawn()
+        wait_for_log(learner, "serving HTTP")
+        wait_until(lambda: v3.get(learner, "key", serializable=True) == "new", "it has the key")
+
+
+@pytest.mark.parametrize("moved", [0, 1, 2])
+def test_a_member_may_have_a_new_peer_url_that_only_the_flags_know(moved):
+    with stopped_cluster() as servers, Server("vard") as address:
+        url = address.endpoint.peer_url
+        urls = {server.endpoint.name: server.endpoint.peer_url for server in servers}
+        urls[servers[moved].endpoint.name] = url
+        for server in servers:
+            server.extra_flags += ("--initial-cluster=" + ",".join(map("=".join, urls.items())),)
+        servers[moved].extra_flags += (
+            f"--listen-peer-urls={url}",
+            f"--initial-advertise-peer-urls={url}",
+        )
+        replace_program(servers)
+        for server in servers:
+            assert_serves(server)
+        assert {each["peerURLs"][0] for each in members(servers[0])} == set(urls.values())
+
+
+@pytest.mark.parametrize("with_v3", [False, True])
+@pytest.mark.parametrize("snapshot_count", [5, 100_000])
+def test_a_copy_by_etcdctl_backup_starts_once_it_is_forced(snapshot_count, with_v3):
+    with running_cluster("etcd", 3, [f"--snapshot-count={snapshot_count}"]) as cluster:
+        first = cluster.servers[0]
+        for number in range(12):
+            v3.put(first, "key", str(number))
+            v2.write(first, "key", str(number))
+        served = v2.list_keys(first)
+        for server in cluster.servers:
+            server.terminate()
+        with Server("vard") as server:
+            command = ["backup", "--data-dir", data_of(first), "--backup-dir", data_of(server)]
+            environment = os.environ | {"ETCDCTL_API": "2"}
+            subprocess.run(
+                ["etcdctl", *command, *["--with-v3"] * with_v3], env=environment, check=True
+            )
+            if snapshot_count > 5:
+                assert "start on it once with --force-new-cluster" in failure_of(server)
+            force(server)
+            # Without a snapshot, the copy lacks the indexes that etcd's members have used up.
+            assert v2.value_of(server, "key") == served["key"][0]
+            assert v3.get(server, "key") == ("11" if with_v3 else None)
+            assert_healthy([server])
+            server.restart()
+
+
+def test_what_a_failed_join_has_left_is_no_data():
+    with Server("etcd") as server, Server("etcd") as absent:
+        cluster = f"default={server.endpoint.peer_url},absent={absent.endpoint.peer_url}"
+        server.extra_flags = (f"--initial-cluster={cluster}", "--initial-cluster-state=existing")
+        server.spawn()
+        assert server.wait_end() != 0
+        assert (data_of(server) / "member/snap/db").exists()
+        server.extra_flags = ()
+        start_as("vard", server)
+        v2.write(server, "key", "new")
+        server.restart()
+        assert v2.value_of(server, "key") == "new"
+
+
+def test_a_missing_log_is_an_error_until_the_data_is_imported(tmp_path):
+    with stopped_etcd(f"--wal-dir={tmp_path / 'wal'}") as server:
+        server.kind = "vard"
+        (tmp_path / "wal").rename(tmp_path / "unmounted")
+        assert f"there is no {tmp_path / 'wal'}" in failure_of(server)
+        (tmp_path / "unmounted").rename(tmp_path / "wal")
+        server.start()
+        for deleted in (tmp_path / "wal", data_of(server) / "member"):
+            shutil.rmtree(deleted)
+            server.restart()
+            assert_serves(server)
+
+
+def test_machines_that_etcd_has_served_as_separate_stores_say_so():
+    with stopped_etcd() as first, Server("vard") as second, Server("vard") as address:
+        shutil.copytree(data_of(first), data_of(second))
+        urls = (address.endpoint.peer_url, second.endpoint.peer_url)
+        for server, name, url in zip((first, second), "ab", urls, strict=True):
+            server.kind = "vard"
+            flags = (
+                f"--name={name}",
+                f"--listen-peer-urls={url}",
+                f"--initial-advertise-peer-urls={url}",
+            )
+            server.extra_flags = (*flags, "--initial-cluster=a={},b={}".format(*urls))
+            assert "as a store of its own" in failure_of(server)
+            server.extra_flags = (*flags, f"--initial-cluster={name}={url}")
+        for server in (first, second):
+            server.start()
+            assert_serves(server)
+
+
 def test_force_new_cluster_continues_with_one_directory():
     with stopped_cluster() as (survivor, *_):
         survivor.extra_flags = (*survivor.extra_flags, "--force-new-cluster")
@@ -346,7 +449,8 @@ def test_a_member_that_loses_its_own_data_does_not_return_to_etcds():
         damage(damaged)
         damaged.start()
         assert_healthy(servers)
-        emptied.kill()
+        emptied.terminate()
+        return_to_etcds_files(emptied)
         for path in data_of(emptied).glob("vard.db*"):
             path.unlink()
         emptied.spawn()
@@ -363,6 +467,7 @@ def test_the_only_member_does_not_return_to_etcds_data_if_its_database_is_missin
         start_as("vard", server)
         v2.write(server, "key", "new")
         server.terminate()
+        return_to_etcds_files(server)
         (data_of(server) / "vard.db").unlink()
         assert "has had data of its own" in failure_of(server)
 

@@ -195,9 +195,14 @@ def test_each_member_has_etcds_revisions_leases_alarms_and_accounts(seed):
             server.extra_flags = (*server.extra_flags, *KEEP_ALARMS)
             server.kind = "vard"
             server.spawn()
+        outcomes = ("importing", "disagrees with")
         importer = wait_until(
-            lambda: next((each for each in states if "importing" in each.log()), None)
+            lambda: next((each for each in states if any(map(each.log().count, outcomes))), None)
         )
+        if "disagrees with" in importer.log():
+            first, second = states.values()
+            assert first["rows"] != second["rows"]
+            return
         wait_until(lambda: "imported etcd's data" in importer.log() or not importer.alive)
         if not importer.alive:
             # The log ends with a request that only some releases reject.

@@ -5,6 +5,13 @@ from pathlib import Path
 
 from google_crc32c import extend
 
+from vard_http._backup.etcd.apply_rules import possible_releases
+from vard_http._backup.etcd.database import DatabaseSummary
+from vard_http._backup.etcd.log import Log
+from vard_http._backup.etcd.membership import Membership
+from vard_http._backup.etcd.messages import EtcdEntry
+from vard_http._backup.etcd.requests import replay_v2, replay_v3
+from vard_http._backup.etcd.v3_replay import V3Replay
 from vard_http._gocompat.bbolt import DatabaseWriter
 from vard_http._protobuf.administration import StoredLease
 from vard_http._protobuf.messages import KeyValue
@@ -119,3 +126,16 @@ def write_file(path: Path, bump: int = 0) -> Path:
     data = written({b"key": changes, b"lease": [held], b"meta": meta})
     path.write_bytes(data + hashlib.sha256(data).digest())
     return path
+
+
+def entries_of(log: Log) -> list[EtcdEntry]:
+    return list(log.read(range(log.first, log.last + 1)))
+
+
+def replay_log(store, applier, entries, release=None, stored_version=""):
+    """Applies the entries to both stores, as an import does. Returns its notes."""
+    replay_v2(store, Membership(store, (), DatabaseSummary()), entries, entries)
+    releases = [release] if release else possible_releases(stored_version)
+    v3 = V3Replay(applier.store, releases, member_id=7)
+    replay_v3(v3, entries)
+    return v3.notes()

@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 from tests.harness.in_process.v2_snapshots import digest
 from tests.harness.in_process.v3_rows import MemoryRows
 from tests.harness.samples.backup_content import replayed, unpack
-from tests.harness.samples.etcd_files import Writer, message, put
+from tests.harness.samples.etcd_files import Writer, entries_of, message, put, replay_log
 from tests.simulated.fuzz.mutations import Edit, edited, edits, mutated
 from tests.simulated.fuzz.target import Target
 from vard_http._backup import TransferError
@@ -23,7 +23,6 @@ from vard_http._backup.etcd.messages import (
     SnapshotFile,
     SnapshotMetadata,
 )
-from vard_http._backup.etcd.requests import replay_log
 from vard_http._backup.etcd.snapshot import restore_snapshot
 from vard_http._backup.etcd.wal import read_wal, wal_files
 from vard_http._protobuf.protobuf import decode
@@ -140,13 +139,13 @@ def check_log(entries: list[tuple[int, bytes]]) -> None:
     writer = Writer(directory)
     for index, (_, data) in enumerate(entries, 1):
         writer.entry(index, data=data)
-    read = read_wal(wal_files(directory))
-    assert [entry.data for entry in read.entries] == [data for _, data in entries]
+    read = entries_of(read_wal(wal_files(directory)).log)
+    assert [entry.data for entry in read] == [data for _, data in entries]
     store = Store()
     with contextlib.suppress(TransferError):
-        for entry, (kind, _) in zip(read.entries, entries, strict=True):
+        for entry, (kind, _) in zip(read, entries, strict=True):
             entry.kind = kind
-        replay_log(store, V3Applier(MemoryRows()), read.entries)
+        replay_log(store, V3Applier(MemoryRows()), read)
     digest(store)
 
 

@@ -6,10 +6,16 @@ import pytest
 
 from tests.harness.in_process.v2_store import NOW
 from tests.harness.in_process.v3_rows import MemoryRows
-from tests.harness.samples.etcd_files import K, message, put
+from tests.harness.samples.etcd_files import K, message, put, replay_log
 from vard_http._backup import TransferError
-from vard_http._backup.etcd.messages import EtcdEntry, EtcdRequest, InternalRequest
-from vard_http._backup.etcd.requests import CONFIGURATION, NORMAL, command_of, replay_log
+from vard_http._backup.etcd.messages import (
+    CONFIGURATION,
+    NORMAL,
+    EtcdEntry,
+    EtcdRequest,
+    InternalRequest,
+)
+from vard_http._backup.etcd.requests import command_of
 from vard_http._protobuf.administration import AuthUserAddRequest
 from vard_http._protobuf.protobuf import decode, encode
 from vard_http._statemachine.members import read_cluster
@@ -137,8 +143,9 @@ def test_membership_changes_advance_the_index_as_in_etcd() -> None:
         add(0xB, "http://a:1"),
         (CONFIGURATION, message(f1=1, f2=1, f3=0xC)),
         (CONFIGURATION, message(f1=1, f2=2, f3=0xC, f4=b'{"peerURLs":[]}')),
+        (CONFIGURATION, message(f1=1, f2=0, f3=0xA, f4=b'{"isPromote":true}')),
     ],
-    ids=["known", "same url", "remove unknown", "move unknown"],
+    ids=["known", "same url", "remove unknown", "move unknown", "promote voter"],
 )
 def test_rejected_membership_changes_do_not_advance_the_index(change: tuple[int, bytes]) -> None:
     store, _ = replayed(add(0xA, "http://a:1"), change)

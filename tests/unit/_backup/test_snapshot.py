@@ -5,11 +5,15 @@ from typing import Any
 import msgspec
 import pytest
 
-from vard_http._backup.etcd.snapshot import read_store, read_time
+from vard_http._backup.etcd.snapshot import EtcdStore, convert_store, read_time
 from vard_http._statemachine.v2 import StoreSnapshot
 
 NEVER = "0001-01-01T00:00:00Z"
 FAR = "0001-03-01T00:00:00Z"
+
+
+def read_store(text):
+    return convert_store(msgspec.json.decode(text, type=EtcdStore))
 
 
 def node(children: dict[str, Any] | None = None, value: str = "") -> dict[str, Any]:

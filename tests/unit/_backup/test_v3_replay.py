@@ -3,10 +3,9 @@
 import pytest
 
 from tests.harness.in_process.v3_rows import MemoryRows
+from tests.harness.samples.etcd_files import replay_log
 from vard_http._backup import TransferError
-from vard_http._backup.etcd.messages import EtcdEntry, InternalRequest, Position
-from vard_http._backup.etcd.requests import replay_log
-from vard_http._backup.etcd.wal import entries_after
+from vard_http._backup.etcd.messages import EtcdEntry, Header, InternalRequest
 from vard_http._protobuf import messages as pb
 from vard_http._protobuf.administration import AuthUserAddRequest
 from vard_http._protobuf.protobuf import encode
@@ -56,13 +55,11 @@ def test_a_lease_without_a_ttl_gets_the_minimum():
     assert store.leases.find(7).ttl == 2
 
 
-def test_an_entry_within_the_snapshot_replaces_those_after_it():
-    entries = [EtcdEntry(term=1, index=5), EtcdEntry(term=1, index=6), EtcdEntry(term=2, index=5)]
-    assert entries_after(entries, Position(5, 0)) == []
-
-
-@pytest.mark.parametrize(("version", "revision"), [("3.6.0", 2), ("3.7.0", 1)])
-def test_a_range_can_fail_a_replayed_txn_only_from_3_7_on(version, revision):
+@pytest.mark.parametrize(
+    ("version", "proposer", "revision"), [("3.6.0", 8, 2), ("3.6.0", 7, 1), ("3.7.0", 8, 1)]
+)
+def test_before_3_7_a_range_fails_a_txn_only_where_it_was_proposed(version, proposer, revision):
     future = pb.RequestOp(request_range=pb.RangeRequest(b"k", revision=99))
-    request = InternalRequest(txn=pb.TxnRequest(success=[*INNER.success, future]))
+    txn = pb.TxnRequest(success=[*INNER.success, future])
+    request = InternalRequest(txn=txn, header=Header(proposer << 48))
     assert replayed(request, stored_version=version).revisions.revision == revision

@@ -4,10 +4,18 @@ from pathlib import Path
 
 import pytest
 
-from tests.harness.samples.etcd_files import ENTRY, METADATA, SNAPSHOT, STATE, Writer, message
+from tests.harness.samples.etcd_files import (
+    ENTRY,
+    METADATA,
+    SNAPSHOT,
+    STATE,
+    Writer,
+    entries_of,
+    message,
+)
 from vard_http._backup import TransferError
 from vard_http._backup.etcd.messages import EtcdEntry, Position
-from vard_http._backup.etcd.wal import entries_after, files_from, read_wal, wal_files
+from vard_http._backup.etcd.wal import files_from, read_wal, wal_files
 
 
 @pytest.fixture
@@ -16,7 +24,7 @@ def writer(tmp_path: Path) -> Writer:
 
 
 def indexes(directory: Path) -> list[int]:
-    return [entry.index for entry in read_wal(wal_files(directory)).entries]
+    return [entry.index for entry in entries_of(read_wal(wal_files(directory)).log)]
 
 
 def test_everything_written_is_read(writer: Writer) -> None:
@@ -29,7 +37,7 @@ def test_everything_written_is_read(writer: Writer) -> None:
     wal = read_wal(wal_files(writer.directory))
     assert (wal.member.node, wal.member.cluster, wal.state.term, wal.state.commit) == (7, 8, 3, 1)
     assert wal.snapshots == {Position(0, 0), Position(1, 3)}
-    assert wal.entries == [
+    assert entries_of(wal.log) == [
         EtcdEntry(index=1, term=1, data=b"x"),
         EtcdEntry(index=2, term=3, data=b"data"),
     ]
@@ -111,29 +119,44 @@ def log(*positions: tuple[int, int]) -> list[EtcdEntry]:
     return [EtcdEntry(index=index, term=term) for index, term in positions]
 
 
+def entries_after(writer, written, start, *earlier):
+    """Returns the entries that count after the snapshot at `start`, and at `earlier` ones."""
+    for entry in written:
+        writer.entry(entry.index, term=entry.term, data=b"")
+    read = read_wal(wal_files(writer.directory)).log
+    read.continue_from(start, [start, *earlier])
+    return entries_of(read)
+
+
 @pytest.mark.parametrize(
     ("written", "start", "expected"),
     [
         (log((1, 1), (2, 1)), 0, log((1, 1), (2, 1))),
         (log((1, 1), (2, 1), (3, 1), (2, 2)), 0, log((1, 1), (2, 2))),
-        (log((1, 1), (2, 1), (3, 1)), 2, log((3, 1))),
+        (log((1, 1), (2, 1), (3, 1)), 2, log((1, 1), (2, 1), (3, 1))),
+        (log((5, 1), (6, 1), (5, 2)), 5, []),
         (log((1, 1), (9, 2)), 8, log((9, 2))),
         (log((1, 1)), 8, []),
     ],
 )
 def test_a_later_entry_replaces_all_from_its_index_on(
-    written: list[EtcdEntry], start: int, expected: list[EtcdEntry]
+    writer: Writer, written: list[EtcdEntry], start: int, expected: list[EtcdEntry]
 ) -> None:
-    assert entries_after(written, Position(start, 1)) == expected
+    assert entries_after(writer, written, Position(start, 1)) == expected
 
 
-def test_a_gap_in_the_log_is_rejected() -> None:
+def test_a_gap_in_the_log_is_rejected(writer: Writer) -> None:
     with pytest.raises(TransferError, match="lacks entry 2"):
-        entries_after(log((1, 1), (3, 1)), Position(0, 0))
+        entries_after(writer, log((1, 1), (3, 1)), Position(0, 0))
 
 
-def test_a_received_snapshot_replaces_the_entries_of_earlier_terms() -> None:
-    assert entries_after(log((1, 1), (2, 1), (3, 1)), Position(2, 2)) == []
+def test_a_received_snapshot_replaces_the_entries_of_earlier_terms(writer: Writer) -> None:
+    assert entries_after(writer, log((1, 1), (2, 1), (3, 1)), Position(2, 2)) == []
+
+
+def test_entries_that_an_earlier_received_snapshot_has_replaced_are_dropped(writer: Writer) -> None:
+    written = log((1, 1), (2, 1), (3, 2), (4, 2))
+    assert entries_after(writer, written, Position(4, 2), Position(2, 2)) == log((3, 2), (4, 2))
 
 
 def test_only_the_files_from_the_snapshot_on_are_read(writer: Writer) -> None:

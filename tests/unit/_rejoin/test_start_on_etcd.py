@@ -1,5 +1,6 @@
 """Tries the decision on etcd's data with generated clusters, whose committed entry is known."""
 
+import itertools
 import random
 
 import pytest
@@ -7,7 +8,7 @@ from msgspec.structs import replace
 
 from tests.harness.tiers import first_in_smoke
 from vard_http._rejoin.etcd_messages import explain
-from vard_http._rejoin.report import EtcdLog, ListedMember, NoReport, Report
+from vard_http._rejoin.report import Comparison, EtcdLog, ListedMember, NoReport, Report
 from vard_http._rejoin.start import decide_start
 from vard_http._rejoin.start.facts import EtcdData, Flags, NoData
 from vard_http._rejoin.start.outcomes import AwaitCopy, Cause, Exit, ImportEtcd, Wait
@@ -23,6 +24,7 @@ def members(ids, **fields):
 
 def log_of(id, ids="abc", **fields):
     usual = {"cluster_id": "1", "last_entry": COMMITTED, "revision": 1, "members": members(ids)}
+    usual["comparisons"] = {other: Comparison(True, "equal") for other in "abcdef"}
     return EtcdLog(member_id=id, name=id, fingerprint=id, **usual | fields)
 
 
@@ -73,6 +75,62 @@ def test_at_most_one_member_imports_and_it_has_the_committed_entry(seed):
         assert len(importers) == is_possible
 
 
+def outcomes_of(logs):
+    reports = {log.member_id: waiting(log) for log in logs}
+    return {
+        log.member_id: decide(
+            log, {id: each for id, each in reports.items() if id != log.member_id}
+        )
+        for log in logs
+    }
+
+
+def importers_of(logs):
+    return {id for id, outcome in outcomes_of(logs).items() if isinstance(outcome, ImportEtcd)}
+
+
+@pytest.mark.parametrize("size", range(2, 6))
+def test_only_keys_that_most_members_have_are_imported(size):
+    ids = "abcde"[:size]
+    for versions in itertools.product(("x", "y", "z"), repeat=size):
+        logs = [
+            log_of(id, ids, comparisons=dict.fromkeys(ids, Comparison(True, keys)))
+            for id, keys in zip(ids, versions, strict=True)
+        ]
+        majority = {
+            id for id, keys in zip(ids, versions, strict=True) if 2 * versions.count(keys) > size
+        }
+        importers = importers_of(logs)
+        assert importers <= majority
+        assert len(importers) == bool(majority)
+
+
+def test_a_member_that_lags_confirms_neither_of_two_that_differ():
+    logs = [log_of(id) for id in "abc"]
+    logs[2].comparisons["b"] = Comparison(True, "damaged")
+    assert set(outcomes_of(logs).values()) == {Wait(Cause.ETCD_DISPUTE)}
+
+
+def test_nobody_imports_before_all_have_compared():
+    logs = [log_of("a", comparisons={}), log_of("b"), log_of("c")]
+    assert outcomes_of(logs)["c"] == Wait(Cause.ETCD_COMPARING, ("a",))
+
+
+@pytest.mark.parametrize(("lacking", "importers"), [("a", {"c"}), ("ab", set())])
+def test_most_voters_must_have_the_entries_that_the_latest_has_committed(lacking, importers):
+    logs = [log_of(id) for id in "abc"]
+    for log in logs[: len(lacking)]:
+        log.comparisons["c"] = Comparison(False, "")
+        logs[2].comparisons[log.member_id] = Comparison(True, "")
+    assert importers_of(logs) == importers
+
+
+def test_a_member_that_etcd_has_marked_as_corrupt_needs_a_confirmation():
+    marked = log_of("c", is_marked_corrupt=True)
+    assert decide(marked, {}, force_new_cluster=True) == Exit(Cause.ETCD_LOGS_IN_DOUBT)
+    assert importers_of([log_of("a"), log_of("b"), marked]) == {"c"}
+
+
 def test_the_membership_of_the_latest_log_counts():
     lagging = log_of("a", "abc", last_entry=(3, 5))
     reports = {"b": waiting(log_of("b", "abd")), "c": NoReport("refused")}
@@ -105,8 +163,11 @@ def test_a_member_joins_once_and_only_with_the_files_that_were_compared():
     origin = {id: id for id in "abc"}
     source = Report("1", False, members("abc"), member_id="b", origin=origin)
     assert decide(log_of("a"), {"b": source}) == AwaitCopy(origin)
+    late = replace(source, members=members("abc", is_voter=False), origin={"b": "b"})
+    assert decide(log_of("a"), {"b": late}) == AwaitCopy({"a": "a", "b": "b"})
     for other in (
         replace(source, origin={}),
+        replace(source, origin={"b": "b"}),
         replace(source, origin=origin | {"a": "changed"}),
         replace(source, members=members("abc", has_published=True)),
         replace(source, members=members("bc")),

@@ -7,7 +7,7 @@ v3.4.0 to v3.7.1, etcdserver/apply*.go, quota.go and auth/store.go.)
 
 import re
 from collections.abc import Iterator
-from typing import Final
+from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
@@ -56,7 +56,14 @@ _DATA_WRITES: Final = (
     pb.LeaseGrantRequest,
     pb.LeaseRevokeRequest,
 )
-_BLOCKING_ALARMS: Final = (pb.AlarmType.NOSPACE, pb.AlarmType.CORRUPT)
+BLOCKING_ALARMS: Final = (pb.AlarmType.NOSPACE, pb.AlarmType.CORRUPT)
+
+
+class AlarmSwitch(NamedTuple):
+    """Says that the first alarm of a kind was raised, or that the last one was disarmed."""
+
+    kind: int
+    is_active: bool
 
 
 def parse_release(text: str) -> Release:
@@ -93,20 +100,23 @@ class ApplyRules:
     def __init__(self, release: Release, store: MvccStore) -> None:
         self.release = release
         self._store = store
-        self._enforced: set[int] = {kind for kind in _BLOCKING_ALARMS if store.alarms.has(kind)}
+        self.restart()
+
+    def restart(self) -> None:
+        """Enforces all alarms and permissions, as etcd does after a start."""
+        alarms = self._store.alarms
+        self._enforced: set[int] = {kind for kind in BLOCKING_ALARMS if alarms.has(kind)}
         self._checks_auth = True
 
     def _has(self, change: _Change) -> bool:
         return _has_change(self.release, change)
 
-    def switch_alarm(self, kind: int, *, active: bool) -> None:
-        """Updates which alarms are enforced, as this release of etcd would.
-
-        Must be called when the first alarm of a kind is raised, or the last one is disarmed.
-        """
+    def switch_alarm(self, switch: AlarmSwitch) -> None:
+        """Updates which alarms are enforced, as this release of etcd would."""
+        kind, active = switch
         if self._has(_COMBINES_ALARMS):
             self._enforced = self._enforced | {kind} if active else self._enforced - {kind}
-        elif kind in _BLOCKING_ALARMS:
+        elif kind in BLOCKING_ALARMS:
             # These releases replace all their checks, even that of permissions.
             self._enforced = {kind} if active else set()
             self._checks_auth = not active
@@ -129,7 +139,7 @@ class ApplyRules:
 
     def _needs_space(self, request: Message) -> bool:
         if isinstance(request, pb.TxnRequest):
-            inner = _requests_in(request, nested=self._has(_CHARGES_NESTED_PUTS))
+            inner = requests_in(request, nested=self._has(_CHARGES_NESTED_PUTS))
             return any(isinstance(each, pb.PutRequest) for each in inner)
         return isinstance(request, pb.PutRequest | pb.LeaseGrantRequest)
 
@@ -142,7 +152,7 @@ class ApplyRules:
             case pb.PutRequest() | pb.DeleteRangeRequest():
                 return self._permits_keys(header, request)
             case pb.TxnRequest():
-                inner = _requests_in(request, nested=self._has(_AUTHORIZES_NESTED_TXNS))
+                inner = requests_in(request, nested=self._has(_AUTHORIZES_NESTED_TXNS))
                 if not self._has(_AUTHORIZES_PUT_OPTIONS_IN_TXNS):
                     inner = map(_without_put_options, inner)
                 return all(self._permits_keys(header, each) for each in inner)
@@ -176,7 +186,7 @@ def _is_empty(key: bytes, range_end: bytes) -> bool:
     return range_end not in (b"", b"\0") and range_end <= key
 
 
-def _requests_in(txn: pb.TxnRequest, *, nested: bool) -> Iterator[Message]:
+def requests_in(txn: pb.TxnRequest, *, nested: bool) -> Iterator[Message]:
     """Yields a Range for each comparison, and the Ranges, Puts and deletions of both branches."""
     for compare in txn.compare:
         yield pb.RangeRequest(compare.key, compare.range_end)
@@ -185,7 +195,7 @@ def _requests_in(txn: pb.TxnRequest, *, nested: bool) -> Iterator[Message]:
         if inner is not None:
             yield inner
         elif nested and operation.request_txn is not None:
-            yield from _requests_in(operation.request_txn, nested=True)
+            yield from requests_in(operation.request_txn, nested=True)
 
 
 def _without_put_options(request: Message) -> Message:

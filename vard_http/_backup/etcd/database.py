@@ -4,6 +4,7 @@ from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
 from typing import BinaryIO, Final
+from zlib import crc32
 
 import msgspec
 
@@ -27,15 +28,34 @@ MISSING_LEASE_SECONDS: Final = 3600
 _MAX_LEASES_IN_NOTE: Final = 5
 
 
-class DatabasePosition(msgspec.Struct, frozen=True):
-    """Says how far a database has got. `transaction` is bbolt's, or None without a file."""
+_FIRST_WITH_EXACT_INDEX: Final = "3.5"
+
+Alarm = tuple[int, int]
+"""The type of an alarm, and the ID of the member for which it is raised."""
+
+
+class DatabaseSummary(msgspec.Struct, frozen=True, kw_only=True):
+    """Holds what a database has stored, apart from its keys and accounts."""
 
     transaction: int | None = None
+    """The number of bbolt's last transaction, or None without a file."""
     index: int = 0
     revision: int = 0
+    compacted: int = 0
     version: str = ""
     """The version of the cluster."""
     last_change: KeyValue | None = None
+    member_ids: frozenset[int] = frozenset()
+    """These include the `removed_ids`."""
+    removed_ids: frozenset[int] = frozenset()
+    alarms: frozenset[Alarm] = frozenset()
+    leases: frozenset[int] = frozenset()
+    has_had_accounts: bool = False
+
+    @property
+    def has_exact_index(self) -> bool:
+        """Returns whether etcd has stored `index` with every change, and not only with some."""
+        return self.version >= _FIRST_WITH_EXACT_INDEX
 
 
 class Flaws(msgspec.Struct, frozen=True):
@@ -63,21 +83,73 @@ def as_database(file: BinaryIO, name: str) -> Iterator[DatabaseReader]:
         raise TransferError(f"{name} is damaged: {error}") from error
 
 
-def read_position(path: Path) -> DatabasePosition:
-    """Reads only a few pages. Raises TransferError and OSError."""
+def read_summary(path: Path) -> DatabaseSummary:
+    """Reads only the last page of the keys. Raises TransferError and OSError."""
     if not path.exists():
-        return DatabasePosition()
+        return DatabaseSummary()
     with open_database(path) as database:
-        index = dict(database.bucket(b"meta")).get(b"consistent_index", b"")
+        meta = dict(database.bucket(b"meta"))
         last = database.last(b"key")
         version = dict(database.bucket(b"cluster")).get(b"clusterVersion", b"")
-        return DatabasePosition(
-            database.transaction,
-            int.from_bytes(index, "big"),
-            read_revision_key(last[0])[0] if last else 0,
-            version.decode("latin-1"),
-            decode(KeyValue, last[1]) if last else None,
+        removed = frozenset(int(id, 16) for id, _ in database.bucket(b"members_removed"))
+        return DatabaseSummary(
+            transaction=database.transaction,
+            index=_consistent_index(meta),
+            revision=read_revision_key(last[0])[0] if last else 0,
+            compacted=_compacted(meta),
+            version=version.decode("latin-1"),
+            last_change=decode(KeyValue, last[1]) if last else None,
+            member_ids=removed.union(int(id, 16) for id, _ in database.bucket(b"members")),
+            removed_ids=removed,
+            alarms=_alarms(database),
+            leases=frozenset(
+                int.from_bytes(id, signed=True) for id, _ in database.bucket(b"lease")
+            ),
+            has_had_accounts=_auth_revision(dict(database.bucket(b"auth"))) > 1,
         )
+
+
+def _consistent_index(meta: Mapping[bytes, bytes]) -> int:
+    return int.from_bytes(meta.get(b"consistent_index", b""), "big")
+
+
+def _compacted(meta: Mapping[bytes, bytes]) -> int:
+    """Returns the revision of the last compaction, even an unfinished one, or 0."""
+    names = meta.keys() & {b"finishedCompactRev", b"scheduledCompactRev"}
+    return max((read_revision_key(meta[name])[0] for name in names), default=0)
+
+
+def _auth_revision(auth: Mapping[bytes, bytes]) -> int:
+    # The revision is big-endian and starts at 1.
+    return int.from_bytes(auth.get(b"authRevision", b"\1"), "big")
+
+
+def _alarms(database: DatabaseReader) -> frozenset[Alarm]:
+    alarms = (decode(AlarmMember, key) for key, _ in database.bucket(b"alarm"))
+    return frozenset((alarm.alarm, alarm.memberID) for alarm in alarms)
+
+
+def digest_keys(path: Path, compacted: int, revision: int) -> int:
+    """Returns a checksum of the keys at the revision `compacted`, and their changes to `revision`.
+
+    It does not depend on how far the database has been compacted up to there. Raises TransferError
+    and OSError.
+    """
+    checksums: dict[int, int] = {}  # Hashes take less memory than long keys.
+    of_changes = 0
+    with open_database(path) as database:
+        for bucket_key, value in database.bucket(b"key"):
+            changed_at, _, deleted = read_revision_key(bucket_key)
+            if changed_at > revision:
+                break
+            checksum = crc32(value, crc32(bucket_key))
+            if changed_at > compacted:
+                of_changes += checksum
+            elif deleted:
+                checksums.pop(hash(decode(KeyValue, value).key), None)
+            else:
+                checksums[hash(decode(KeyValue, value).key)] = checksum
+    return of_changes + sum(checksums.values())
 
 
 def read_database(path: Path, applier: V3Applier, *, with_index: bool = True) -> Flaws:
@@ -107,12 +179,10 @@ def convert_database(
     """Passes the changes of keys to `add_rows`, and copies all else into the empty `store`."""
     meta = dict(database.bucket(b"meta"))
     revisions = store.revisions
-    for name in (b"finishedCompactRev", b"scheduledCompactRev"):
-        if name in meta:
-            revisions.compacted = max(revisions.compacted, read_revision_key(meta[name])[0])
+    revisions.compacted = _compacted(meta) or revisions.compacted
     revisions.obsolete.history_start = max(0, revisions.compacted)
     missing_revision, lease_of = _convert_keys(database, revisions, add_rows)
-    store.applied = int.from_bytes(meta.get(b"consistent_index", b""), "big")
+    store.applied = _consistent_index(meta)
     for _, value in database.bucket(b"lease"):
         lease = decode(pb.StoredLease, value)
         granted = store.leases.grant(lease.ID, lease.TTL)
@@ -121,18 +191,16 @@ def convert_database(
     for id in sorted(set(orphans.values())):
         store.leases.grant(id, MISSING_LEASE_SECONDS)
     auth = dict(database.bucket(b"auth"))
-    # etcd stores the flag as one byte. The revision is big-endian and starts at 1.
+    # etcd stores the flag as one byte.
     store.auth.enabled = auth.get(b"authEnabled") == b"\1"
-    store.auth.revision = int.from_bytes(auth.get(b"authRevision", b"\1"), "big")
+    store.auth.revision = _auth_revision(auth)
     for _, value in database.bucket(b"authUsers"):
         user = decode(pb.User, value)
         store.auth.users[user.name] = user
     for _, value in database.bucket(b"authRoles"):
         role = decode(pb.Role, value)
         store.auth.roles[role.name] = role
-    for key, _ in database.bucket(b"alarm"):
-        alarm = decode(AlarmMember, key)
-        store.alarms.raised.add((alarm.alarm, alarm.memberID))
+    store.alarms.raised |= _alarms(database)
     return Flaws(missing_revision, orphans)
 
 

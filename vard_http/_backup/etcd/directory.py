@@ -12,22 +12,28 @@ from typing import Final
 
 from vard_http._backup.archive import Content
 from vard_http._backup.errors import TransferError
-from vard_http._backup.etcd.apply_rules import Release
+from vard_http._backup.etcd.apply_rules import Release, possible_releases
 from vard_http._backup.etcd.database import (
     Flaws,
     alarm_notes,
+    digest_keys,
     open_database,
     read_database,
-    read_position,
+    read_summary,
 )
 from vard_http._backup.etcd.files import EtcdFiles
-from vard_http._backup.etcd.messages import Position
-from vard_http._backup.etcd.requests import last_v3_write, replay_log, replay_members
+from vard_http._backup.etcd.log import NOT_EMPTY, Topic
+from vard_http._backup.etcd.membership import Membership
+from vard_http._backup.etcd.messages import EtcdEntry, InternalRequest, Position
+from vard_http._backup.etcd.requests import decode_entry, replay_v2, replay_v3
+from vard_http._backup.etcd.resumption import find_resumption
 from vard_http._backup.etcd.snapshot import restore_members, restore_snapshot
 from vard_http._backup.etcd.v2_bucket import is_v2_withheld, restore_v2
-from vard_http._backup.etcd.wal import entries_after, files_from, read_wal
+from vard_http._backup.etcd.v3_replay import V3Replay
+from vard_http._backup.etcd.wal import files_from, read_wal
 from vard_http._config.identity import format_id
-from vard_http._protobuf.messages import PutRequest
+from vard_http._protobuf.messages import AlarmType, PutRequest
+from vard_http._protobuf.protobuf import Message
 from vard_http._statemachine import ServerMachine
 from vard_http._statemachine.members import read_cluster
 from vard_http._statemachine.mvcc.log.apply import V3Applier
@@ -38,6 +44,11 @@ from vard_http._util.formatting import pluralize, summarize_paths
 
 _SNAPSHOT_NAME: Final = re.compile(r"([0-9a-f]{16})-([0-9a-f]{16})\.snap")
 _BEGINNING: Final = Position(0, 0)
+_BOOTSTRAP_TERM: Final = 1
+"""A new or restored directory has this term, and etcd's first election ends it."""
+
+_V2_TOPICS: Final = (Topic.MEMBERSHIP, Topic.ATTRIBUTES, Topic.SYNC, Topic.V2, Topic.OTHER)
+_V3_TOPICS: Final = (Topic.KEYS, Topic.LEASE, Topic.ALARM, Topic.ATTRIBUTES, Topic.OTHER)
 
 
 @contextmanager
@@ -62,8 +73,8 @@ class EtcdDirectory:
         # etcd writes a snapshot file before its WAL record, so one without that may be incomplete.
         for start in (*self._snapshots(), _BEGINNING):
             self._database = self._find_database(start)
-            self._stored = read_position(self._database)
-            wal = read_wal(files_from(wal_files, start.index), self._stored.index)
+            self._stored = read_summary(self._database)
+            wal = read_wal(files_from(wal_files, start.index))
             if start in wal.snapshots and start.index <= wal.state.commit:
                 break
         if 0 < self._stored.index < start.index:
@@ -72,20 +83,39 @@ class EtcdDirectory:
                 f" {start.index}; use another member's data directory"
             )
         self._start = start
-        self._log = entries_after(wal.entries, start)
+        self.log = log = wal.log
+        log.continue_from(start, wal.snapshots)
         self._state = wal.state
         self.cluster_id = wal.member.cluster
         self.member_id = wal.member.node
         self.revision = self._stored.revision
         """The last revision in the database. The log may have later ones."""
-        self.last = Position(self._log[-1].index, self._log[-1].term) if self._log else start
+        self.compacted = self._stored.compacted
+        self.last = self._position(log.last)
         if self.last.index < wal.state.commit:
             raise TransferError(
                 f"etcd's log ends at entry {self.last.index}, but {wal.state.commit} were"
                 " committed; use another member's directory"
             )
+        self.committed = self._position(wal.state.commit)
+        """The last entry that this member knew to be committed."""
+        self._membership = self._read_membership()
+        # A restored directory and a copy by `etcdctl backup` have data from before their log.
+        is_whole = next(log.indexes([Topic.MEMBERSHIP]), 0) == 1 and not any(
+            snapshot.term == _BOOTSTRAP_TERM for snapshot in wal.snapshots
+        )
+        self._resumption = find_resumption(log, self._stored, self.member_id, is_whole=is_whole)
         self.doubt = self._find_doubt(wal.doubt)
-        """Says why the log may lack entries that this member has acknowledged, if it may."""
+        """Says why the replay may differ from what this member has served, if it may."""
+
+    def _position(self, index: int) -> Position:
+        if index <= self._start.index:
+            return self._start
+        return Position(index, self.log.term_at(index) or 0)
+
+    def _read(self, *topics: Topic) -> Iterator[EtcdEntry]:
+        """Yields the entries after the snapshot that are about one of `topics`."""
+        return self.log.read(self.log.indexes(topics, self._start.index))
 
     def _snapshots(self) -> list[Position]:
         """Returns the positions of the snapshot files, the newest first."""
@@ -101,27 +131,68 @@ class EtcdDirectory:
         database = self.files.database
         # A follower that was killed while it installed the leader's snapshot has not renamed it.
         received = self.files.snap / f"{start.index:016x}.snap.db"
-        is_outdated = received.exists() and read_position(database).index < start.index
+        is_outdated = received.exists() and read_summary(database).index < start.index
         return received if is_outdated else database
 
     def _find_doubt(self, about_wal: str) -> str:
         """A crash of etcd can leave each of these signs, but so can damage that has lost writes."""
         if about_wal:
             return f"its log cannot be read beyond entry {self.last.index}, because {about_wal}"
-        if self._stored.index > self.last.index:
+        # `etcdctl backup` drops entries, but keeps the database's index.
+        if self._stored.index > self.last.index and not self.is_copy:
             return (
                 f"its database has entry {self._stored.index}, but its log ends at"
                 f" {self.last.index}"
             )
-        return ""
+        return self._membership.doubt or self._resumption.doubt
 
-    def read_cluster(self) -> Cluster:
+    def _read_membership(self) -> Membership:
         """Returns the members at the end of the log, without reading any key."""
         store = Store()
-        if self._start.index:
-            restore_members(store, self._snapshot_path(), self._start)
-        replay_members(store, self._log)
-        return read_cluster(store)
+        start = self._start
+        learners = restore_members(store, self._snapshot_path(), start) if start.index else ()
+        membership = Membership(store, learners, self._stored)
+        replay_v2(store, membership, self._read(Topic.MEMBERSHIP, Topic.ATTRIBUTES))
+        return membership
+
+    @property
+    def cluster(self) -> Cluster:
+        """Returns the members at the end of the log."""
+        return self._membership.cluster
+
+    @property
+    def voters(self) -> set[int]:
+        return self.cluster.members.keys() - self._membership.learners
+
+    @property
+    def is_copy(self) -> bool:
+        """Returns whether `etcdctl backup` has written the directory, and no etcd has run on it.
+
+        It removes the members from the log and the database. 3.5 stores a placeholder instead.
+        """
+        has_entries = self.last.index > 0 and not any(self.log.indexes([Topic.MEMBERSHIP]))
+        has_database = self._stored.transaction is not None
+        has_members = len(self._stored.member_ids) > 1
+        is_listed = self.member_id in self.cluster.members
+        return has_entries and has_database and not (has_members or is_listed)
+
+    @property
+    def is_marked_corrupt(self) -> bool:
+        """Returns whether etcd has found that this member's keys differ from another's."""
+        has_alarm = (AlarmType.CORRUPT, self.member_id) in self._stored.alarms
+        return has_alarm and len(self.cluster.members) > 1
+
+    def last_committed_request(self) -> int:
+        """Returns the index of the last committed entry that is not empty, or 0.
+
+        Its request has a unique ID, so no other history has an equal entry.
+        """
+        indexes = self.log.indexes(NOT_EMPTY)
+        return max((index for index in indexes if index <= self.committed.index), default=0)
+
+    def digest_keys(self, compacted: int, revision: int) -> int:
+        """Returns a checksum of the stored v3 keys. Raises TransferError and OSError."""
+        return digest_keys(self._database, compacted, revision)
 
     def replay(
         self, applier: V3Applier, release: Release | None = None, *, allow_loss: bool = False
@@ -133,26 +204,29 @@ class EtcdDirectory:
         """
         notes = self._risk(self.doubt, allow_loss)
         machine = ServerMachine()
-        if self._start.index:
-            restore_snapshot(machine.store, self._snapshot_path(), self._start)
+        self._replay_v2(machine.store)
+        version = read_cluster(machine.store).version or self._stored.version
+        later = [*self.log.indexes(_V3_TOPICS, max(self._resumption.index, self._start.index))]
         flaws = Flaws(0, {})
         if self._stored.transaction is not None:
-            is_behind = any(entry.data for entry in self._log if entry.index > self._stored.index)
-            flaws = read_database(self._database, applier, with_index=is_behind)
+            flaws = read_database(self._database, applier, with_index=bool(later))
         if self._lacks_last_put(applier.store):
             notes += self._risk("its database lacks a put that its log has", allow_loss)
-        notes += replay_log(machine.store, applier, self._log, release, self._stored.version)
-        # `etcdctl migrate` uses v2's indexes as revisions, which leaves gaps.
-        if (revision := flaws.missing_revision) > machine.store.index:
+        releases = [release] if release else possible_releases(version)
+        v3 = V3Replay(applier.store, releases, self.member_id)
+        if self._resumption.last_switch is not None:
+            v3.switch_alarm(self._resumption.last_switch)
+        replay_v3(v3, self.log.read(later))
+        notes += v3.notes()
+        if (revision := flaws.missing_revision) and not self._may_be_migrated(revision, machine):
             notes += self._risk(f"its database lacks revision {revision}", allow_loss)
         if keys := summarize_paths(sorted(flaws.orphans)):
             notes += self._risk(f"its database lacks the leases of {keys}", allow_loss)
         # Only etcd 2.x has no database.
-        is_v2 = (read_cluster(machine.store).version or "").startswith("2.")
+        is_v2 = version.startswith("2.")
         if self._start.index and not (self._stored.index or is_v2):
             notes += self._risk(f"{self._database} is missing or new", allow_loss)
-        # `etcdutl snapshot restore` leaves the term 1, and etcd's first election ends it.
-        has_run = self._state.term > 1 or self._stored.version
+        has_run = self._state.term > _BOOTSTRAP_TERM or self._stored.version
         if not has_run and self._stored.transaction is not None:
             with open_database(self._database) as database:
                 if is_v2_withheld(database):
@@ -165,6 +239,12 @@ class EtcdDirectory:
         term = max(self._state.term, self.last.term)
         return Content(machine, self.cluster_id, index, term, self.seed, (), notes)
 
+    def _replay_v2(self, store: Store) -> None:
+        if self._start.index:
+            restore_snapshot(store, self._snapshot_path(), self._start)
+        membership = Membership(store, (), self._stored)
+        replay_v2(store, membership, self._read(*_V2_TOPICS), self._read(Topic.SYNC))
+
     def _lacks_last_put(self, store: MvccStore) -> bool:
         """Returns whether the database ends before the last put that it claims to have.
 
@@ -175,10 +255,30 @@ class EtcdDirectory:
         change = self._stored.last_change
         if change is None or store.auth.enabled or store.alarms.raised:
             return False
-        put = last_v3_write([entry for entry in self._log if entry.index <= self._stored.index])
-        if not isinstance(put, PutRequest) or put.lease or put.ignore_value or put.ignore_lease:
+        put = _as_plain_put(next(self._stored_writes(self._start.index), None))
+        return put is not None and (put.key, put.value) != (change.key, change.value)
+
+    def _may_be_migrated(self, revision: int, machine: ServerMachine) -> bool:
+        """Returns whether `etcdctl migrate` may have left out this revision.
+
+        It uses v2's indexes as revisions, and all of those precede the v3 writes in the log.
+        """
+        if revision > machine.store.index:
             return False
-        return (put.key, put.value) != (change.key, change.value)
+        stored = self._stored
+        if stored.has_had_accounts or stored.alarms or any(self.log.indexes([Topic.ALARM])):
+            return True  # etcd may have rejected any put.
+        puts = sum(_as_plain_put(write) is not None for write in self._stored_writes())
+        return puts <= stored.revision - revision
+
+    def _stored_writes(self, after: int = 0) -> Iterator[Message]:
+        """Yields the v3 writes in the log that the database claims to have, the last one first."""
+        indexes = [
+            each for each in self.log.indexes(_V3_TOPICS, after) if each <= self._stored.index
+        ]
+        for request in map(decode_entry, self.log.read(reversed(indexes))):
+            if isinstance(request, InternalRequest) and (write := request.write()) is not None:
+                yield write
 
     @property
     def seed(self) -> str:
@@ -205,9 +305,16 @@ class EtcdDirectory:
             f" term {last.term}"
         ]
         uncommitted = last.index - self._state.commit
-        if uncommitted and len(self.read_cluster().members) > 1:
+        if uncommitted and len(self.cluster.members) > 1:
             entries = pluralize(uncommitted, "entry is", "entries are")
             notes.append(
                 f"at the end of the log, {entries} kept although not known to be committed"
             )
         return notes
+
+
+def _as_plain_put(write: Message | None) -> PutRequest | None:
+    """Returns a put that only an alarm or a missing permission could have failed, or else None."""
+    if not isinstance(write, PutRequest) or write.lease or write.ignore_value or write.ignore_lease:
+        return None
+    return write

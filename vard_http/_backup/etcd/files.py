@@ -9,8 +9,9 @@ from typing import Final
 from google_crc32c import extend
 
 from vard_http._backup.errors import EtcdRuns, TransferError
-from vard_http._backup.etcd.database import read_position
+from vard_http._backup.etcd.database import open_database, read_summary
 from vard_http._backup.etcd.wal import wal_files
+from vard_http._storage.etcd_origin import Origin
 from vard_http._util import system
 
 _READ_BYTES: Final = 1 << 20
@@ -22,9 +23,41 @@ class EtcdFiles:
 
     def __init__(self, data_dir: Path, wal_dir: Path | None = None) -> None:
         self.data_dir = data_dir
-        self.wal = wal_dir or data_dir / "member" / "wal"
-        self.snap = data_dir / "member" / "snap"
+        self.member = data_dir / "member"
+        self.has_separate_wal = wal_dir is not None
+        self.wal = wal_dir or self.member / "wal"
+        self.snap = self.member / "snap"
         self.database = self.snap / "db"
+
+    def has_log(self) -> bool:
+        return any(self.wal.glob("*.wal"))
+
+    def are_unused(self) -> bool:
+        """Returns whether etcd has stored nothing, as after a failed join. Raises OSError."""
+        if self.has_log() or any(self.snap.glob("*.snap")):
+            return False
+        if not self.database.exists():
+            return True
+        try:
+            with open_database(self.database) as database:
+                return not any(map(database.last, database.buckets))
+        except TransferError:
+            return False
+
+    def differs_from(self, origin: Origin) -> bool:
+        """Returns whether the files may have writes that the import from `origin` lacks.
+
+        Raises OSError.
+        """
+        if self.are_unused():
+            return False
+        # etcd would have created its log again, if it had run since that was deleted.
+        if origin and self.has_separate_wal and not self.has_log():
+            return False
+        try:
+            return self.fingerprint() not in origin.values()
+        except TransferError, FileNotFoundError:
+            return True
 
     @contextmanager
     def locked(self) -> Iterator[Sequence[Path]]:
@@ -57,6 +90,6 @@ class EtcdFiles:
         with last.open("rb") as file:
             while part := file.read(_READ_BYTES):
                 crc = extend(crc, part)
-        stored = read_position(self.database)
+        stored = read_summary(self.database)
         text = f"{last.name} {crc} {stored.transaction} {stored.revision}"
         return hashlib.sha256(text.encode()).hexdigest()[:_FINGERPRINT_DIGITS]

@@ -13,6 +13,10 @@ from vard_http._protobuf import administration as pb
 from vard_http._protobuf import messages as v3
 from vard_http._protobuf.protobuf import UINT32, UINT64, Message
 
+# These are the values of raftpb.EntryType.
+NORMAL: Final = 0
+CONFIGURATION: Final = 1
+
 
 class Record(Message):
     """Mirrors walpb.Record, one record of the write-ahead log."""
@@ -67,9 +71,16 @@ class SnapshotFile(Message):
     data: Annotated[bytes, 2] = b""
 
 
+class ConfState(Message):
+    """Mirrors raftpb.ConfState."""
+
+    learners: Annotated[Sequence[int], 2, UINT64] = ()
+
+
 class SnapshotMetadata(Message):
     """Mirrors raftpb.SnapshotMetadata."""
 
+    configuration: Annotated[bytes, 1] = b""
     index: Annotated[int, 2, UINT64] = 0
     term: Annotated[int, 3, UINT64] = 0
 
@@ -185,8 +196,12 @@ _NO_WRITES: Final = ("v2", "lease_checkpoint", "header", "version_set", "attribu
 
 
 class ConfChange(Message):
-    """Mirrors raftpb.ConfChange. The context is JSON."""
+    """Mirrors raftpb.ConfChange. The context is JSON.
 
+    A client's change has an `id`, unlike those of a first or forced start.
+    """
+
+    id: Annotated[int, 1, UINT64] = 0
     kind: Annotated[int, 2] = 0
     member: Annotated[int, 3, UINT64] = 0
     context: Annotated[bytes, 4] = b""

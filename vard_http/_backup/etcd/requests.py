@@ -7,114 +7,82 @@ applyEntryNormal; apply_v2.go; membership/cluster.go.)
 
 import contextlib
 import re
-from collections.abc import Sequence
+from bisect import bisect_left
+from collections.abc import Iterable, Iterator
 from typing import Final
-
-import orjson
 
 from vard_http._backup.errors import TransferError
 from vard_http._backup.etcd import messages as pb
-from vard_http._backup.etcd.apply_rules import Release, possible_releases
+from vard_http._backup.etcd.membership import Membership
 from vard_http._backup.etcd.v3_replay import V3Replay
-from vard_http._protobuf.protobuf import DecodeError, Message, decode
+from vard_http._protobuf.protobuf import DecodeError, decode
 from vard_http._statemachine import members
 from vard_http._statemachine import v2 as v2
-from vard_http._statemachine.mvcc.log.apply import V3Applier
-from vard_http._statemachine.protocol import ChangeContext, encode_change_context
 from vard_http._statemachine.v2 import Store, StoreError
 from vard_http.client._tree import clean_path
-from vard_http.raft import Change
-
-# These are the values of raftpb.EntryType.
-NORMAL: Final = 0
-CONFIGURATION: Final = 1
 
 _METHODS: Final = frozenset({b"PUT", b"POST", b"DELETE", b"QGET", b"SYNC"})
 _NO_STREAM: Final = b"\x80\x01\x00"
 """Most Requests end with this field 16, whose tag of two bytes would take the slow decoder."""
 _ATTRIBUTES: Final = re.compile(rb"/0/members/[0-9a-f]{1,16}/attributes")
 
-# These are the values of raftpb.ConfChangeType.
-_ADD: Final = 0
-_REMOVE: Final = 1
-_UPDATE: Final = 2
-_ADD_LEARNER: Final = 3
-
 _Request = pb.ConfChange | pb.EtcdRequest | pb.InternalRequest | None
 
 
-def replay_log(
+def replay_v2(
     store: Store,
-    applier: V3Applier,
-    entries: Sequence[pb.EtcdEntry],
-    release: Release | None = None,
-    stored_version: str = "",
-) -> list[str]:
-    """Applies the entries to both stores as etcd did. Raises TransferError for an invalid one.
+    membership: Membership,
+    entries: Iterable[pb.EtcdEntry],
+    syncs: Iterable[pb.EtcdEntry] = (),
+) -> None:
+    """Applies what changes the v2 store, as etcd did. Raises TransferError for an invalid entry.
 
-    Without etcd's `release`, it uses the cluster version of the v2 store, or else `stored_version`,
-    which is that of the database. Returns notes for the operator.
+    `syncs` has the SYNC requests among the `entries` once more.
     """
-    requests = [_decode_entry(entry) for entry in entries]
-    _replay_v2(store, entries, requests)
-    node = store.peek(members.VERSION)
-    version_text = (node.value or b"").decode("latin-1") if isinstance(node, v2.Node) else ""
-    releases = [release] if release else possible_releases(version_text or stored_version)
-    replay = V3Replay(applier.store, releases)
-    for entry, request in zip(entries, requests, strict=True):
-        if isinstance(request, pb.InternalRequest):
-            try:
-                replay.apply(entry, request)
-            except ValueError as error:
-                raise _invalid_entry(entry, str(error)) from error
-    return replay.notes()
-
-
-def replay_members(store: Store, entries: Sequence[pb.EtcdEntry]) -> None:
-    """Applies only the changes of membership. Raises TransferError for an invalid one."""
-    changes = [entry for entry in entries if entry.kind == CONFIGURATION]
-    _replay_v2(store, changes, [*map(_decode_entry, changes)])
-
-
-def last_v3_write(entries: Sequence[pb.EtcdEntry]) -> Message | None:
-    """Returns the last request that writes to v3. Raises TransferError for an invalid entry."""
-    for entry in reversed(entries):
-        request = _decode_entry(entry)
-        if isinstance(request, pb.InternalRequest) and (write := request.write()) is not None:
-            return write
-    return None
-
-
-def _replay_v2(store: Store, entries: Sequence[pb.EtcdEntry], requests: Sequence[_Request]) -> None:
-    """Applies what changes the v2 store.
-
-    The log has no timestamps except in SYNC requests, which etcd writes every 0.5 s while any key
-    has a TTL. The estimated times affect only the TTLs that watchers see in the event history.
-    """
-    for entry, request, now in zip(entries, requests, _estimate_times(requests), strict=True):
-        try:
+    times = _Times(syncs)
+    for entry in entries:
+        request = decode_entry(entry)
+        with _reporting(entry):
             match request:
                 case pb.EtcdRequest():
-                    _apply(store, command_of(request, now))
+                    _apply(store, command_of(request, times.estimate(entry.index, request.expires)))
                 case pb.ConfChange():
-                    _apply_conf_change(store, request)
+                    membership.apply(entry.index, request)
                 case pb.InternalRequest(version_set=pb.VersionSet(version=version)):
-                    store.set(members.VERSION, version, now=now)
+                    store.set(members.VERSION, version, now=times.estimate(entry.index))
                 case pb.InternalRequest(attributes_set=pb.AttributesSet() as published):
                     attributes = decode(pb.Attributes, published.attributes)
                     urls = [url.decode() for url in attributes.client_urls]
                     value = members.attributes(attributes.name.decode(), urls)
-                    _apply(store, v2.Set(now, members.attributes_path(published.member), value))
-        except ValueError as error:
-            raise _invalid_entry(entry, str(error)) from error
+                    path = members.attributes_path(published.member)
+                    _apply(store, v2.Set(times.estimate(entry.index), path, value))
 
 
-def _decode_entry(entry: pb.EtcdEntry) -> _Request:
+def replay_v3(replay: V3Replay, entries: Iterable[pb.EtcdEntry]) -> None:
+    """Applies what changes the v3 store, as etcd did. Raises TransferError for an invalid entry."""
+    for entry in entries:
+        request = decode_entry(entry)
+        if is_start_of(replay.member_id, request):
+            replay.restart()
+        elif isinstance(request, pb.InternalRequest):
+            with _reporting(entry):
+                replay.apply(entry, request)
+
+
+def is_start_of(member_id: int, request: _Request) -> bool:
+    """Returns whether this is the request with which a member publishes itself after a start."""
+    if isinstance(request, pb.InternalRequest):
+        return request.attributes_set is not None and request.attributes_set.member == member_id
+    path = members.attributes_path(member_id)
+    return isinstance(request, pb.EtcdRequest) and request.path == path
+
+
+def decode_entry(entry: pb.EtcdEntry) -> _Request:
     """Returns the request in an entry, or None for an empty entry. Raises TransferError."""
     try:
-        if entry.kind == CONFIGURATION:
+        if entry.kind == pb.CONFIGURATION:
             return decode(pb.ConfChange, entry.data)
-        if entry.kind != NORMAL:
+        if entry.kind != pb.NORMAL:
             raise _invalid_entry(entry, f"its type is {entry.kind}")
         if not entry.data:
             return None
@@ -129,20 +97,30 @@ def _decode_entry(entry: pb.EtcdEntry) -> _Request:
         raise _invalid_entry(entry, str(error)) from error
 
 
-def _estimate_times(decoded: Sequence[object]) -> list[int]:
-    """Estimates when each request was applied, as the time of the next SYNC.
+class _Times:
+    """Estimates when each request was applied, which affects only the TTLs of past events.
 
-    After the last SYNC it uses the request's own expiry, so that no TTL is shown, or else the time
-    of that SYNC.
+    The log has no timestamps except in SYNC requests, which etcd writes every 0.5 s while any key
+    has a TTL.
     """
-    requests = [each if isinstance(each, pb.EtcdRequest) else pb.EtcdRequest() for each in decoded]
-    latest = max((request.time for request in requests), default=0)
-    following = 0
-    times = []
-    for request in reversed(requests):
-        following = request.time or following
-        times.append(following or request.expires or latest)
-    return times[::-1]
+
+    def __init__(self, syncs: Iterable[pb.EtcdEntry]) -> None:
+        self._indexes: list[int] = []
+        self._times: list[int] = []
+        for entry in syncs:
+            if isinstance(request := decode_entry(entry), pb.EtcdRequest) and request.time:
+                self._indexes.append(entry.index)
+                self._times.append(request.time)
+        self._latest = max(self._times, default=0)
+
+    def estimate(self, index: int, expires: int = 0) -> int:
+        """Returns the time of the next SYNC.
+
+        After the last one it returns the request's own expiry, so that no TTL is shown, or else the
+        time of that SYNC.
+        """
+        at = bisect_left(self._indexes, index)
+        return self._times[at] if at < len(self._times) else expires or self._latest
 
 
 def _apply(store: Store, command: v2.Command) -> None:
@@ -190,36 +168,13 @@ def command_of(request: pb.EtcdRequest, now: int) -> v2.Command:
             raise TransferError(f"etcd's log has a request with the unknown method {method!r}")
 
 
-def _apply_conf_change(store: Store, change: pb.ConfChange) -> None:
-    """Applies a membership change, unless etcd would have rejected it. Raises ValueError."""
-    kind = change.kind
-    member = change.member
-    context = orjson.loads(change.context) if kind != _REMOVE else {}
-    urls = None
-    if isinstance(context, dict):
-        urls = context.get("peerURLs") or []
-    if not isinstance(urls, list) or not all(isinstance(url, str) for url in urls):
-        raise ValueError("its peer URLs are invalid")
-    cluster = members.read_cluster(store)
-    if member in cluster.removed or kind not in (_ADD, _REMOVE, _UPDATE, _ADD_LEARNER):
-        return
-    existing = cluster.members.get(member)
-    is_addition = kind in (_ADD, _ADD_LEARNER)
-    if is_addition and context.get("isPromote"):
-        # etcd logs the promotion of a learner as an addition. The member keeps its URLs.
-        if existing is None:
-            return
-        urls = list(existing.peer_urls)
-    else:
-        # An addition needs a new ID, and an update or removal an existing one.
-        if is_addition != (existing is None):
-            return
-        others = [other for other in cluster.members.values() if other.id != member]
-        if any(url in other.peer_urls for other in others for url in urls):
-            return
-    is_learner = kind == _ADD_LEARNER or (kind == _UPDATE and bool(existing and existing.learner))
-    encoded = encode_change_context(ChangeContext(tuple(urls), learner=is_learner))
-    members.apply_change(store, Change("remove" if kind == _REMOVE else "update", member, encoded))
+@contextlib.contextmanager
+def _reporting(entry: pb.EtcdEntry) -> Iterator[None]:
+    """Turns a ValueError of the block into the error for an invalid entry."""
+    try:
+        yield
+    except ValueError as error:
+        raise _invalid_entry(entry, str(error)) from error
 
 
 def _invalid_entry(entry: pb.EtcdEntry, why: str) -> TransferError:

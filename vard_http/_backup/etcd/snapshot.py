@@ -6,7 +6,7 @@ Recovery.)
 """
 
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from datetime import datetime
 from pathlib import Path
 from typing import Final
@@ -16,6 +16,7 @@ from google_crc32c import extend
 
 from vard_http._backup.errors import TransferError
 from vard_http._backup.etcd.messages import (
+    ConfState,
     EtcdSnapshot,
     Position,
     SnapshotFile,
@@ -103,35 +104,52 @@ class _SystemOnly(msgspec.Struct, rename="pascal"):
     root: _SystemRoot
 
 
-class _Store(msgspec.Struct, rename="pascal"):
+class EtcdStore(msgspec.Struct, rename="pascal"):
+    """Mirrors etcd's JSON for a v2 store."""
+
     root: _Node
     watcher_hub: _Hub
     current_index: int
     stats: Stats
 
 
-def restore_snapshot(store: Store, path: Path, position: Position) -> None:
-    """Loads a snapshot file, which must be at `position`, into `store`. Raises TransferError."""
-    _restore(store, path, position, read_store)
+def restore_snapshot(store: Store, path: Path, position: Position) -> Sequence[int]:
+    """Loads a snapshot file, which must be at `position`, into `store`. Raises TransferError.
+
+    Returns the IDs of the members that have no vote.
+    """
+    return _restore(store, path, position, EtcdStore, convert_store)
 
 
-def restore_members(store: Store, path: Path, position: Position) -> None:
+def restore_members(store: Store, path: Path, position: Position) -> Sequence[int]:
     """Works like `restore_snapshot`, but loads only the records of the members."""
-    _restore(store, path, position, _read_members)
+    return _restore(store, path, position, _SystemOnly, _convert_members)
 
 
-def _restore(
-    store: Store, path: Path, position: Position, parse: Callable[[bytes], StoreSnapshot]
-) -> None:
+def _read_file(path: Path) -> EtcdSnapshot:
+    """Raises TransferError and DecodeError."""
+    file = decode(SnapshotFile, path.read_bytes())
+    if not file.data or extend(0, file.data) != file.crc:
+        raise damaged(path, "its checksum does not match")
+    return decode(EtcdSnapshot, file.data)
+
+
+def _restore[T](
+    store: Store,
+    path: Path,
+    position: Position,
+    kind: type[T],
+    convert: Callable[[T], StoreSnapshot],
+) -> Sequence[int]:
     try:
-        file = decode(SnapshotFile, path.read_bytes())
-        if not file.data or extend(0, file.data) != file.crc:
-            raise damaged(path, "its checksum does not match")
-        snapshot = decode(EtcdSnapshot, file.data)
+        snapshot = _read_file(path)
         metadata = decode(SnapshotMetadata, snapshot.metadata)
         if Position(metadata.index, metadata.term) != position:
             raise damaged(path, "its contents do not match its file name")
-        store.restore(encode_store_snapshot(parse(snapshot.data)))
+        stored = msgspec.json.decode(snapshot.data, type=kind)
+        del snapshot  # It is as large as the store.
+        store.restore(encode_store_snapshot(convert(stored)))
+        return decode(ConfState, metadata.configuration).learners
     except OverflowError:
         raise damaged(path, "it has a number of more than 64 bits") from None
     except DecodeError as error:
@@ -145,9 +163,8 @@ def _restore(
         ) from error
 
 
-def read_store(text: bytes) -> StoreSnapshot:
-    """Parses etcd's JSON for a v2 store. Raises msgspec.DecodeError and ValueError."""
-    stored = msgspec.json.decode(text, type=_Store)
+def convert_store(stored: EtcdStore) -> StoreSnapshot:
+    """Converts a decoded store, and empties its tree. Raises ValueError."""
     queue = stored.watcher_hub.event_history.queue
     ring = queue.events
     offsets = range(queue.front, queue.front + queue.size)
@@ -159,9 +176,9 @@ def read_store(text: bytes) -> StoreSnapshot:
     return StoreSnapshot(stored.current_index, stored.stats, history, root)
 
 
-def _read_members(text: bytes) -> StoreSnapshot:
+def _convert_members(stored: _SystemOnly) -> StoreSnapshot:
     image = Store().freeze()
-    system = msgspec.json.decode(text, type=_SystemOnly).root.children.system
+    system = stored.root.children.system
     if system is not None:
         image.root.children[b"0"] = _directory(system)
     return image
@@ -190,12 +207,17 @@ def _expires(text: str | None) -> int:
 
 
 def _directory(top: _Node) -> Directory:
-    """Converts a subtree iteratively, since it may be deeper than Python's recursion limit."""
+    """Converts a subtree iteratively, since it may be deeper than Python's recursion limit.
+
+    It empties the subtree, so that memory does not hold each value twice.
+    """
     root = Directory(_node_without_children(top), {}, 0)
     stack = [(top, root)]
     while stack:
         stored, directory = stack.pop()
-        for name, child in (stored.children or {}).items():
+        children = stored.children or {}
+        for name in list(children):
+            child = children.pop(name)
             node = _node_without_children(child)
             if child.children is None:
                 directory.children[name.encode()] = node

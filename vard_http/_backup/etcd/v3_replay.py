@@ -14,6 +14,7 @@ import bcrypt
 from vard_http._backup.errors import TransferError
 from vard_http._backup.etcd.apply_rules import (
     OPEN_RPCS_WARNING,
+    AlarmSwitch,
     ApplyRules,
     Release,
     has_open_rpcs,
@@ -40,20 +41,25 @@ _MAX_PASSWORD_BYTES: Final = 72
 """The bcrypt of etcd 3.4 ignores further bytes, but Python's rejects them."""
 
 _FIRST_TO_REPLAY_RANGES: Final = (3, 7, 0)
-"""Earlier releases drop the Ranges of a Txn on followers and after a restart.
+"""Earlier releases drop the Ranges of a Txn, except on the member that has its client.
 
-They then apply a Txn whose client was told that a Range is forbidden or compacted.
+The others then apply a Txn whose client was told that a Range is forbidden or compacted.
 """
+
+_MEMBER_SHIFT: Final = 48
+_MEMBER_MASK: Final = 0xFFFF
+"""The ID of a request begins with the last two bytes of the ID of the member that proposed it."""
 
 _SALT_FORMAT: Final = "$2a${cost}${digits:.21}."
 """A salt has 22 characters. Most bits of the last one must be zero, as they are in a dot."""
 
 
 class V3Replay:
-    """Replays a log that one of `releases` has written."""
+    """Replays the log of the member `member_id`, which one of `releases` has written."""
 
-    def __init__(self, store: MvccStore, releases: Sequence[Release]) -> None:
+    def __init__(self, store: MvccStore, releases: Sequence[Release], member_id: int) -> None:
         self._store = store
+        self.member_id = member_id
         self._rules = [ApplyRules(release, store) for release in sorted(releases)]
         self._may_log_hashes = max(releases) >= _FIRST_TO_LOG_HASHES
         self._drops_ranges = min(releases) < _FIRST_TO_REPLAY_RANGES
@@ -74,7 +80,8 @@ class V3Replay:
             )
         elif (write := request.write()) is not None:
             header = request.header or Header()
-            if isinstance(write, pb.TxnRequest) and self._drops_ranges:
+            is_own = header.id >> _MEMBER_SHIFT == self.member_id & _MEMBER_MASK
+            if isinstance(write, pb.TxnRequest) and self._drops_ranges and not is_own:
                 write.success = [op for op in write.success if op.request_range is None]
                 write.failure = [op for op in write.failure if op.request_range is None]
             if self._is_accepted(entry, header, write):
@@ -87,6 +94,15 @@ class V3Replay:
             return
         store.applied = entry.index
         store.revisions.rows.flush_excess()
+
+    def restart(self) -> None:
+        """Follows a start of etcd."""
+        for rules in self._rules:
+            rules.restart()
+
+    def switch_alarm(self, switch: AlarmSwitch) -> None:
+        for rules in self._rules:
+            rules.switch_alarm(switch)
 
     def notes(self) -> list[str]:
         was_open = self._store.auth.enabled and has_open_rpcs(self._rules[0].release)
@@ -155,5 +171,4 @@ class V3Replay:
         elif request.action == pb.AlarmAction.DEACTIVATE:
             raised.discard((request.alarm, request.memberID))
         if any(kind == request.alarm for kind, _ in raised) != was_active:
-            for rules in self._rules:
-                rules.switch_alarm(request.alarm, active=not was_active)
+            self.switch_alarm(AlarmSwitch(request.alarm, not was_active))

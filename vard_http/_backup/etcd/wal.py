@@ -9,17 +9,19 @@ files, each of which starts with a record that repeats it. (Source: etcd, wal/de
 wal/wal.go.)
 """
 
+import os
 import re
 from collections.abc import Iterator, Sequence
 from enum import IntEnum
 from pathlib import Path
-from typing import Final
+from typing import BinaryIO, Final
 
 import msgspec
 from google_crc32c import extend
 
 from vard_http._backup.errors import TransferError
 from vard_http._backup.etcd import messages as pb
+from vard_http._backup.etcd.log import Log
 from vard_http._protobuf.protobuf import DecodeError, decode
 
 _NAME: Final = re.compile(r"([0-9a-f]{16})-([0-9a-f]{16})\.wal")
@@ -33,20 +35,16 @@ _MAX_TORN_RECORD_BYTES: Final = 1 << 26
 """A larger record that exceeds its file counts as damage. One within the file has no limit."""
 _SEGMENT_BYTES: Final = 64_000_000
 """etcd begins a new file once a write has reached this size."""
-_V3_WRITE_TAGS: Final = (b"\x22", b"\x32")
-"""An InternalRaftRequest with a Put (field 4) or a Txn (field 6) begins with one of these."""
+_READ_BYTES: Final = 1 << 20
 
 
 class Wal(msgspec.Struct, frozen=True):
-    """Holds the content of the log files, in the order in which it was written.
-
-    `entries` may repeat an index, in which case the later entry replaces all from that index on.
-    """
+    """Holds the content of the log files."""
 
     member: pb.WalMetadata
     state: pb.EtcdHardState
     snapshots: frozenset[pb.Position]
-    entries: Sequence[pb.EtcdEntry]
+    log: Log
     doubt: str = ""
     """Says why the log may go on after these entries. A crash looks just like such damage."""
 
@@ -80,30 +78,24 @@ def files_from(files: Sequence[Path], index: int) -> Sequence[Path]:
     return files[max(0, len(earlier) - 1) :]
 
 
-def read_wal(files: Sequence[Path], applied: int = 0) -> Wal:
+def read_wal(files: Sequence[Path]) -> Wal:
     """Reads all records in `files`, up to one that looks torn by a crash.
 
-    The v3 values up to the index `applied` are in the database, so those entries come back empty,
-    except for the last one. Raises TransferError for a wrong checksum or a malformed record.
+    Raises TransferError for a wrong checksum or a malformed record.
     """
     identities: set[bytes] = set()
     state = pb.EtcdHardState()
     snapshots: set[pb.Position] = set()
-    entries: list[pb.EtcdEntry] = []
-    last_applied = pb.EtcdEntry()
+    log = Log()
     doubt = ""
     try:
-        for path, record in _records(files):
+        for record, path, offset, size in _records(files):
             try:
                 match record.kind:
                     case _Kind.IDENTITY:
                         identities.add(record.data)
                     case _Kind.ENTRY:
-                        entry = decode(pb.EtcdEntry, record.data)
-                        if entry.index <= applied and entry.data.startswith(_V3_WRITE_TAGS):
-                            last_applied.data = b""
-                            last_applied = entry
-                        entries.append(entry)
+                        log.add(record.data, path, offset, size)
                     case _Kind.STATE:
                         state = decode(pb.EtcdHardState, record.data)
                     case _Kind.SNAPSHOT:
@@ -121,28 +113,7 @@ def read_wal(files: Sequence[Path], applied: int = 0) -> Wal:
         if files[-1].stat().st_size > _SEGMENT_BYTES:
             doubt = f"{files[-1]} is full, and the next file is missing"
     member = decode(pb.WalMetadata, b"".join(identities))
-    return Wal(member, state, frozenset(snapshots), entries, doubt)
-
-
-def entries_after(entries: Sequence[pb.EtcdEntry], start: pb.Position) -> list[pb.EtcdEntry]:
-    """Returns the log after the snapshot at `start`, without replaced entries.
-
-    Raises TransferError for a gap.
-    """
-    log: list[pb.EtcdEntry] = []
-    for entry in entries:
-        offset = entry.index - start.index - 1
-        if offset < 0 or entry.term < start.term:
-            log.clear()  # This entry, or the snapshot, has replaced all later ones too.
-            continue
-        if offset > len(log):
-            raise TransferError(
-                f"etcd's log lacks entry {start.index + len(log) + 1}; use another member's"
-                " data directory"
-            )
-        del log[offset:]
-        log.append(entry)
-    return log
+    return Wal(member, state, frozenset(snapshots), log, doubt)
 
 
 def damaged(path: Path, what: str) -> TransferError:
@@ -150,20 +121,19 @@ def damaged(path: Path, what: str) -> TransferError:
     return TransferError(f"{path} is damaged: {what}; use another member's data directory")
 
 
-def _records(files: Sequence[Path]) -> Iterator[tuple[Path, pb.Record]]:
-    """Verifies the running checksum, and yields every record except the checksum records.
+def _records(files: Sequence[Path]) -> Iterator[tuple[pb.Record, Path, int, int]]:
+    """Verifies the running checksum, and yields each other record with its file, offset and size.
 
     Raises _TornWrite and TransferError.
     """
     crc = 0
     for path in files:
-        content = path.read_bytes()
         try:
-            for start, end in _frames(path, content):
+            for offset, frame in _frames(path):
                 try:
-                    record = decode(pb.Record, content[start:end])
+                    record = decode(pb.Record, frame)
                 except DecodeError as error:
-                    raise _unreadable(path, content, start, end, str(error)) from error
+                    raise _unreadable(path, offset, frame, str(error)) from error
                 if record.kind == _Kind.CRC:
                     if crc not in (0, record.crc):
                         raise damaged(path, "it does not continue the file before it")
@@ -171,49 +141,55 @@ def _records(files: Sequence[Path]) -> Iterator[tuple[Path, pb.Record]]:
                     continue
                 crc = extend(crc, record.data)
                 if crc != record.crc:
-                    raise _unreadable(path, content, start, end, "a checksum is wrong")
-                yield path, record
+                    raise _unreadable(path, offset, frame, "a checksum is wrong")
+                yield record, path, offset, len(frame)
         except _TornWrite:
             if path != files[-1]:  # a crash can tear only the end of the last file
                 raise damaged(path, "it ends within a record") from None
             raise
 
 
-def _frames(path: Path, content: bytes) -> Iterator[tuple[int, int]]:
-    """Yields where each record starts and ends. Raises _TornWrite and TransferError."""
-    position = 0
-    end = len(content)
-    while position < end:
-        start = position + _FRAME_HEADER_BYTES
-        if start > end:
-            raise _TornWrite
-        length = int.from_bytes(content[position:start], "little")
-        if not length:
-            if content.count(0, position) < end - position:
+def _frames(path: Path) -> Iterator[tuple[int, bytes]]:
+    """Yields the offset and the bytes of each record. Raises _TornWrite and TransferError."""
+    with path.open("rb") as file:
+        position = 0
+        end = os.fstat(file.fileno()).st_size
+        while position < end:
+            start = position + _FRAME_HEADER_BYTES
+            if start > end:
                 raise _TornWrite
-            return
-        size = length & _SIZE_MASK
-        if size > _MAX_TORN_RECORD_BYTES and size > end - position:
-            raise damaged(path, f"it declares a record of {size} bytes at {position}")
-        padding = (length >> _SIZE_BITS) & _PADDING_MASK if length & _HAS_PADDING else 0
-        position = start + size + padding
-        if position > end:
-            raise _TornWrite
-        yield start, start + size
+            length = int.from_bytes(file.read(_FRAME_HEADER_BYTES), "little")
+            if not length:
+                if not _has_only_zeros_left(file):
+                    raise _TornWrite
+                return
+            size = length & _SIZE_MASK
+            if size > _MAX_TORN_RECORD_BYTES and size > end - position:
+                raise damaged(path, f"it declares a record of {size} bytes at {position}")
+            padding = (length >> _SIZE_BITS) & _PADDING_MASK if length & _HAS_PADDING else 0
+            position = start + size + padding
+            if position > end:
+                raise _TornWrite
+            yield start, file.read(size)
+            file.read(padding)
 
 
-def _unreadable(path: Path, content: bytes, start: int, end: int, why: str) -> Exception:
+def _has_only_zeros_left(file: BinaryIO) -> bool:
+    while part := file.read(_READ_BYTES):
+        if part != bytes(len(part)):
+            return False
+    return True
+
+
+def _unreadable(path: Path, offset: int, frame: bytes, why: str) -> Exception:
     """Returns the error for an invalid record, which is torn by etcd's own test or damaged."""
-    if _has_unwritten_sector(content, start, end):
+    if _has_unwritten_sector(offset, frame):
         return _TornWrite()
-    return damaged(path, f"in the record at {start}, {why}")
+    return damaged(path, f"in the record at {offset}, {why}")
 
 
-def _has_unwritten_sector(content: bytes, start: int, end: int) -> bool:
-    """Returns whether the range's part of some disk sector is all zeros, and so unwritten."""
-    while start < end:
-        sector_end = min(end, start - start % _SECTOR_BYTES + _SECTOR_BYTES)
-        if not content[start:sector_end].strip(b"\0"):
-            return True
-        start = sector_end
-    return False
+def _has_unwritten_sector(offset: int, frame: bytes) -> bool:
+    """Returns whether the record's part of some disk sector is all zeros, and so unwritten."""
+    starts = range(-(offset % _SECTOR_BYTES), len(frame), _SECTOR_BYTES)
+    parts = (frame[max(0, start) : start + _SECTOR_BYTES] for start in starts)
+    return any(part and not part.strip(b"\0") for part in parts)

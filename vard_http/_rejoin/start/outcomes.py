@@ -1,7 +1,7 @@
 """The results of `decide_start`. `rejoin.messages` has the text and the remedy of each cause."""
 
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from enum import Enum, auto
 
 
@@ -33,6 +33,10 @@ class Cause(Enum):
 
     # With etcd's files
     ETCD_MEMBERS_MISSING = auto()
+    ETCD_COMPARING = auto()
+    ETCD_DISPUTE = auto()
+    ETCD_COPY_NOT_FORCED = auto()
+    ETCD_SEPARATE_STORE = auto()
     ETCD_LOGS_IN_DOUBT = auto()
     ETCD_NOT_IMPORTED_YET = auto()
     ETCD_SUPERSEDED = auto()
@@ -145,6 +149,8 @@ class ImportEtcd:
     """Tells the member to import etcd's files. `origin` is that of `Report`."""
 
     origin: Mapping[str, str]
+    left_out: Mapping[str, str] = field(default_factory=dict)
+    """Says by the names of members why their files did not count."""
 
 
 @dataclass(frozen=True)

@@ -1,0 +1,145 @@
+"""After a start on etcd's data, nobody gains access, and etcd's files neither serve nor leak."""
+
+import shutil
+
+import pytest
+
+from loadtest.releases import last_source
+from tests.e2e.migration.replacement import data_of, return_to_etcds_files, start_as, stopped_etcd
+from tests.harness.clients import v2, v3
+from tests.harness.servers.processes import start_server
+from tests.harness.servers.repairs import vardctl, wait_for_log
+from tests.harness.servers.transfers import AS_ROOT, enable_auth
+from tests.harness.waiting import wait_until
+
+pytestmark = pytest.mark.etcd
+
+SECRET = "a secret that etcd has stored"
+WRITES = {
+    "v2": lambda server: v2.write(server, "_hidden", "new"),
+    "v2 users": enable_auth,
+    "v3": lambda server: v3.put(server, "key", "new"),
+    "lease": lambda server: v3.post_v3(server, "lease/grant", TTL="9000"),
+    "v3 users": v3.add_users,
+    "members": lambda server: v3.post_v3(
+        server,
+        "cluster/member/update",
+        ID=str(int(server.endpoint.member_id, 16)),
+        peerURLs=[server.endpoint.peer_url],
+    ),
+}
+
+
+@pytest.mark.parametrize(
+    "write", [pytest.param(name, marks=[pytest.mark.ci] * (name == "v2")) for name in WRITES]
+)
+def test_the_first_write_stops_etcd_until_its_files_are_put_back(write):
+    with stopped_etcd() as server:
+        start_as("vard", server)
+        assert (v2.value_of(server, "key", quorum=True), v3.get(server, "key")) == ("old", "old")
+        start_as("vard", server)
+        assert (data_of(server) / "member").is_dir()
+        WRITES[write](server)
+        wait_for_log(server, "etcd's files are outdated now")
+        server.kill()
+        server.kind = "etcd"
+        server.spawn()
+        assert server.wait_end() != 0
+        start_as("vard", server)
+        server.terminate()
+        return_to_etcds_files(server)
+        start_as("etcd", server)
+        assert v3.get(server, "key") == "old"
+
+
+def test_a_move_that_was_interrupted_is_finished():
+    with stopped_etcd() as server:
+        start_as("vard", server)
+        v2.write(server, "key", "new")
+        server.terminate()
+        (data_of(server) / "member").unlink()
+        server.start()
+        wait_until((data_of(server) / "member").is_file, "the file that stops etcd is back")
+
+
+def files_with_secret(*directories):
+    paths = (path for directory in directories for path in directory.rglob("*") if path.is_file())
+    return [path for path in paths if SECRET.encode() in path.read_bytes()]
+
+
+def purge(server, *flags):
+    with vardctl(server, "history", "purge", "/", "--yes", *flags) as process:
+        process.communicate()
+    return process.returncode
+
+
+def store_and_overwrite_the_secret(server):
+    for value in (SECRET, "new"):
+        v2.write(server, "secret", value)
+        revision = v3.put(server, "/secret", value)
+    v3.post_v3(server, "kv/compaction", revision=revision, physical=True)
+    server.terminate()
+
+
+@pytest.mark.parametrize("log", [pytest.param("inside", marks=pytest.mark.ci), "flag", "link"])
+def test_a_purge_erases_etcds_files_and_the_last_release_starts_on_the_result(log, tmp_path):
+    with start_server("etcd", [f"--wal-dir={tmp_path / 'wal'}"] * (log == "flag")) as server:
+        store_and_overwrite_the_secret(server)
+        if log == "link":
+            shutil.move(data_of(server) / "member/wal", tmp_path / "wal")
+            (data_of(server) / "member/wal").symlink_to(tmp_path / "wal")
+        start_as("vard", server)
+        assert purge(server) == 0
+        assert files_with_secret(data_of(server), tmp_path) == []
+        for source in (None, last_source()):
+            server.source = source
+            server.restart()
+            assert v3.get(server, "/secret") == "new"
+
+
+def test_a_purge_fails_while_it_cannot_find_etcds_log(tmp_path):
+    with start_server("etcd", [f"--wal-dir={tmp_path / 'wal'}"]) as server:
+        store_and_overwrite_the_secret(server)
+        start_as("vard", server)
+        v2.write(server, "key", "new")
+        server.extra_flags = ()
+        start_as("vard", server)
+        assert purge(server, "--wait=2") != 0
+        assert "which is no longer set" in server.log()
+        for directory in (tmp_path / "wal", data_of(server) / "member.before-vard"):
+            shutil.rmtree(directory)
+        wait_for_log(server, "purged history is erased")
+
+
+@pytest.mark.ci
+def test_etcds_default_guest_has_no_rights_beside_v3s_users():
+    with start_server("etcd", ["--bcrypt-cost=4"]) as server:
+        v2.write(server, "key", "old")
+        enable_auth(server)
+        v3.enable_auth(server)
+        start_as("vard", server)
+        wait_for_log(server, "set --unauthenticated-api=v2")
+        with server.connect() as connection:
+            assert v2.put(connection, "key", "new").status == 401
+        for target in ("/v2/keys/key", "/v2/keys/key?wait=true&waitIndex=1"):
+            assert v2.get(server, target).status == 401
+            assert v2.get(server, target, AS_ROOT).status == 200
+        server.extra_flags += ("--unauthenticated-api=v2",)
+        server.restart()
+        assert v2.value_of(server, "key") == "old"
+
+
+@pytest.mark.parametrize("remedy", ["--enable-v2=false", "--unauthenticated-api=v3"])
+def test_v2s_users_close_v3_only_while_v2_is_served(remedy):
+    with start_server("etcd", ["--bcrypt-cost=4"]) as server:
+        v3.put(server, "key", "old")
+        enable_auth(server)
+        start_as("vard", server)
+        wait_for_log(server, "etcd left v3 open")
+        assert remedy in server.log()
+        assert "error" in v3.post_v3(server, "kv/range", key=v3.to_base64("key"))
+        server.extra_flags += (remedy,)
+        server.restart()
+        assert v3.get(server, "key") == "old"
+        assert server.log().count("etcd left v3 open") == 1
+        assert v2.get(server, "/vard/backup").status == 401

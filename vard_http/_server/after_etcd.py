@@ -1,0 +1,127 @@
+"""What a member that has started on etcd's data does about etcd's files and etcd's clients."""
+
+import asyncio
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Final
+
+from vard_http._backup.errors import TransferError
+from vard_http._backup.etcd import old_files
+from vard_http._backup.etcd.files import EtcdFiles
+from vard_http._config import Config
+from vard_http._replica import ServerReplica
+from vard_http._statemachine.members import MEMBERS, SYSTEM_PREFIX
+from vard_http._statemachine.protection import Protection
+from vard_http._statemachine.v2 import Directory
+from vard_http._statemachine.v2.auth_model import GUEST
+from vard_http._storage import StorageError
+from vard_http._storage.etcd_origin import has_etcd_files, read_origin
+from vard_http._util.futures import shielded
+from vard_http._util.logger import Logger
+
+log = Logger("start")
+
+POLL_SECONDS: Final = 0.05
+RETRY_SECONDS: Final = 10.0
+
+
+class AfterEtcd:
+    """Leaves etcd's files in place only as long as a return to etcd would lose no write.
+
+    Until then, each start also says which clients of etcd are now locked out.
+    """
+
+    def __init__(self, replica: ServerReplica, config: Config) -> None:
+        self._replica = replica
+        self._config = config
+        self.origin = read_origin(Path(config.data_dir))
+        """It is empty unless the member has started on etcd's data."""
+        self._had_files = has_etcd_files(Path(config.data_dir))
+        self._files = EtcdFiles(
+            Path(config.data_dir), Path(config.wal_dir) if config.wal_dir else None
+        )
+        self._lock = asyncio.Lock()
+
+    async def warn_of_closed_apis(self) -> None:
+        if self._had_files:
+            await shielded(self._replica.published)
+            for warning in closed_apis(self._replica.protection, self._config):
+                log.warning(warning)
+
+    async def move_files(self) -> None:
+        """Moves the files aside after the first write."""
+        while True:
+            is_due = has_writes_since_import(self._replica)
+            if is_due and await self._try_to_move():
+                return
+            await asyncio.sleep(RETRY_SECONDS if is_due else POLL_SECONDS)
+
+    async def finish(self) -> None:
+        """Catches up on a write that has arrived just before the member stops."""
+        if has_writes_since_import(self._replica):
+            await self._try_to_move()
+
+    async def erase_files(self) -> None:
+        """Erases the files for a purge. Raises StorageError and OSError."""
+        if not self.origin:
+            return
+        try:
+            await self._move()
+            await asyncio.to_thread(old_files.erase, self._files)
+        except TransferError as error:
+            raise StorageError(f"etcd's old files cannot be erased: {error}") from error
+
+    async def _try_to_move(self) -> bool:
+        try:
+            await self._move()
+        except (TransferError, OSError) as error:
+            log.warning(
+                f"etcd would serve outdated data from {self._files.member}; move that away",
+                cause=str(error),
+            )
+            return False
+        return True
+
+    async def _move(self) -> None:
+        async with self._lock:
+            target = await asyncio.to_thread(old_files.move_aside, self._files, self.origin)
+        if target is not None:
+            log.info("etcd's files are outdated now, and may be deleted", moved_to=str(target))
+
+
+def closed_apis(protection: Protection, config: Config) -> Iterator[str]:
+    """Yields a warning for each API that etcd would have left open to clients without a login."""
+    if protection.v3_needs_v2_root():
+        yield (
+            "etcd left v3 open, but it now admits only v2's root, because v2 has authentication;"
+            " give v3 its own users with `vardctl auth setup`, or set --unauthenticated-api=v3, or"
+            " --enable-v2=false if etcd ran without v2"
+        )
+    accounts = protection.v2_accounts
+    is_guest_ignored = accounts.enabled and protection.ignores_guest(accounts.role(GUEST))
+    if config.enable_v2 and (protection.v2_needs_v3_root() or is_guest_ignored):
+        yield (
+            "v2 now rejects clients without a login, because v3 has authentication; if etcd served"
+            " v2 to such clients, set --unauthenticated-api=v2"
+        )
+
+
+def has_writes_since_import(replica: ServerReplica) -> bool:
+    """Returns whether the store has changed by more than the members' starts and v2's TTLs.
+
+    It follows from the replicated state, so it also holds on a member that has got a snapshot.
+    """
+    members = replica.store.peek(MEMBERS)
+    if not isinstance(members, Directory):
+        return False
+    # The import has created this directory at etcd's last index.
+    first = members.node.created + 1
+    history = replica.store.history
+    has_v2_writes = history.start_index > first or any(
+        event.action != "expire" and not event.path.startswith(SYSTEM_PREFIX)
+        for event in history.since(first)
+    )
+    # Clients are served only after the first leader has begun an incarnation.
+    incarnation = replica.incarnation_guard.claim().incarnation
+    has_v3_writes = incarnation is not None and replica.mvcc.applied > incarnation.index
+    return has_v2_writes or has_v3_writes or replica.cluster.changed_at >= first
