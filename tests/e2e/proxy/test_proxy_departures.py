@@ -6,10 +6,11 @@ A write that must not happen has no event, so these tests pause for PAUSE_SECOND
 import json
 import socket
 import time
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 
 import pytest
 
+from tests.harness.clients import v2
 from tests.harness.clients.v3 import get, post_v3, put, to_base64
 from tests.harness.clients.wire import request_bytes
 from tests.harness.servers.cluster import running_cluster
@@ -84,3 +85,41 @@ def test_a_waiter_that_has_left_leaves_the_queue(proxied, path):
         send(stack, proxy, path, name=to_base64("name"))
         wait_until(lambda: queue_length() == 2)
     wait_until(lambda: queue_length() == 1)
+
+
+V3_KEY = to_base64("k")
+WATCHES = {
+    "v2-poll": request_bytes("GET", "/v2/keys/idle?wait=true"),
+    "v2-stream": request_bytes("GET", "/v2/keys/k?wait=true&stream=true"),
+    "v3": request_bytes(
+        "POST", "/v3/watch", None, json.dumps({"create_request": {"key": V3_KEY}}).encode()
+    ),
+}
+
+
+@pytest.mark.ci
+def test_watches_end_when_their_clients_leave_whatever_they_have_been_sent(proxied):
+    member, proxy = proxied
+
+    def count_watchers():
+        return v2.metric_samples(member)["etcd_debugging_mvcc_watcher_total", frozenset()] + (
+            v2.watcher_count(member)
+        )
+
+    for value in ("", "short", "long" * 1000):
+        with ExitStack() as stack:
+            clients = []
+            for request in WATCHES.values():
+                address = ("127.0.0.1", proxy.port)
+                clients.append(stack.enter_context(socket.create_connection(address)))
+                clients[-1].sendall(request)
+            wait_until(lambda: count_watchers() == len(WATCHES))
+            if value:
+                v2.write(member, "k", value)
+                put(member, "k", value)
+                time.sleep(PAUSE_SECONDS)
+            for client in clients:
+                # Unread data would make the close a reset, which is easier to notice.
+                with suppress(BlockingIOError):
+                    client.recv(1 << 20, socket.MSG_DONTWAIT)
+        wait_until(lambda: count_watchers() == 0, "the watches have ended")

@@ -41,7 +41,7 @@ from vard_http._listener.departure import is_write
 from vard_http._listener.http1 import all_fields
 from vard_http._replica import Histogram
 from vard_http._replica.metrics import REQUEST_BUCKETS_SECONDS
-from vard_http._server.proxy.departures import DepartureRelay, depends_on_departure
+from vard_http._server.proxy.departures import DepartureRelay, check_interval_seconds
 from vard_http._server.proxy.endpoints import Upstreams
 from vard_http._server.proxy.headers import request_headers
 from vard_http._server.proxy.relay import relay
@@ -155,6 +155,18 @@ class ProxyHandler(RequestHandler):
     async def _forward(
         self, head: Head, path: bytes, body: bytes | BrokenBody, writer: ResponseWriter
     ) -> None:
+        interval = check_interval_seconds(head.method, path, head.target.partition(b"?")[2])
+        with closing(DepartureRelay(writer.departure, interval)) as departure:
+            await self._try_endpoints(head, path, body, writer, departure)
+
+    async def _try_endpoints(
+        self,
+        head: Head,
+        path: bytes,
+        body: bytes | BrokenBody,
+        writer: ResponseWriter,
+        departure: DepartureRelay,
+    ) -> None:
         """Tries the available endpoints in order, and relays the first response.
 
         A write that a member may have received goes to no other, where etcd would apply it twice.
@@ -167,17 +179,14 @@ class ProxyHandler(RequestHandler):
             writer.respond(_error_response(500, f"failed to read request body: {body.error}"))
             return
         endpoints = self._endpoints.available()
-        departure = DepartureRelay(writer.departure)
         attempts = 0
         for url in endpoints:
             attempts += 1
-            request = _forwarded(url, head, body, writer.address)
-            if depends_on_departure(head.method, path):
-                request = replace(request, on_sent=departure.start)
+            request = replace(_forwarded(url, head, body, writer.address), on_sent=departure.start)
             try:
-                with closing(departure):
-                    response = await self._client.send(request)
+                response = departure.response = await self._client.send(request)
             except RequestFailed as error:
+                departure.close()
                 if departure.has_relayed:
                     # The member is not at fault, and no other one may get this request late.
                     writer.respond(message_response(502, "httpproxy: the client has left"))
