@@ -1,11 +1,18 @@
 """Serves GET /vard/backup, which streams this member's whole state as a backup file."""
 
 from collections.abc import Generator, Iterator
+from contextlib import closing
 from itertools import chain
 from typing import Final
 
 from vard_http._api.common.request import Request, Response, message_response, without_cors
-from vard_http._api.common.scans import download_timeout_seconds, flush_history, unless_replaced
+from vard_http._api.common.scans import (
+    Download,
+    download_timeout_seconds,
+    flush_history,
+    room_for_download,
+    unless_replaced,
+)
 from vard_http._api.http.service import Service
 from vard_http._api.v2.admin_access import require_administrator
 from vard_http._api.v2.form import Form
@@ -48,6 +55,7 @@ async def backup(service: Service, request: Request) -> Response:
     parameters = Form(b"", request.query).values
     top = parameters.get(_SUBTREE)
     replica = service.replica
+    download = await room_for_download(replica)
     parts: Iterator[bytes]
     if top is not None:
         found = await subtree_parts(service, request, top)
@@ -56,18 +64,25 @@ async def backup(service: Service, request: Request) -> Response:
         timeout = download_timeout_seconds(replica, replica.machine.snapshot_bytes)
         parts = _with_deadline(replica.clock.monotonic() + timeout, replica, found)
     elif parameters.get(b"log") == b"true":
-        parts = _log_parts(replica)
+        parts = _log_parts(replica, download)
     else:
         parts = await backup_parts(replica)
+    parts = _closing_afterwards(download, parts)
     content_type = (b"Content-Type", b"application/octet-stream")
     return Response(200, (content_type, service.v2_api.cluster_id), parts=parts, cors=False)
 
 
-def _log_parts(replica: ServerReplica) -> Iterator[bytes]:
+def _closing_afterwards(download: Download, parts: Iterator[bytes]) -> Generator[bytes]:
+    with closing(download):
+        yield from parts
+
+
+def _log_parts(replica: ServerReplica, download: Download) -> Iterator[bytes]:
     raft_log = replica.raft.state.log
     entries = raft_log.slice(raft_log.offset + 1, replica.commit_index + 1)
     header = log.LogHeader(log.VERSION, replica.cluster_id, incarnation_tag(replica))
     # The download keeps the entries in memory after the log has been compacted.
+    download.holds(data_bytes(entries))
     deadline = replica.clock.monotonic() + download_timeout_seconds(replica, data_bytes(entries))
     chunks = _with_deadline(deadline, replica, log.encode_log(entries, replica.commit_index))
     return write_frames(log.MAGIC, header, chunks)

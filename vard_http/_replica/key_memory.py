@@ -6,6 +6,7 @@ limit beside the live and the deleted ones.
 """
 
 from typing import Final
+from weakref import WeakKeyDictionary
 
 from vard_http._gocompat.encoding import KEYS_PREFIX
 from vard_http._replica.settings import ReplicaSettings
@@ -99,6 +100,8 @@ class KeyMemory:
         self._compacts = settings.recovers_from_quota
         self._has_refused = False
         """True from when deleted keys have stopped a write until there is room again."""
+        self.downloads: WeakKeyDictionary[object, int] = WeakKeyDictionary()
+        """Has the most memory that each download of a backup or snapshot can come to hold."""
         self._peak_bytes = 0
         """The most that live keys have taken in this process, which has thus room for that."""
 
@@ -192,6 +195,15 @@ class KeyMemory:
         deleted = sum(map(_all_deleted_bytes, self._revisions))
         room = min(self.limit.for_keys() - self.used_bytes, self._room_beside(deleted, HELD_LEVEL))
         return size <= max(0, room)
+
+    @property
+    def has_room_for_download(self) -> bool:
+        """Returns whether a further download may begin, which keeps v2's keys as they are now.
+
+        The keys count twice, which covers one download. Others get half of the unused memory.
+        """
+        unused = max(0, self.limit.for_keys() - self.held_bytes)
+        return not self.is_enforced or sum(self.downloads.values()) <= unused // 2
 
     def _fits_beside(self, other: MvccStore) -> bool:
         """Returns whether the keys of a store that is being received fit beside the present."""

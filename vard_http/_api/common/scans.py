@@ -3,6 +3,7 @@
 Snapshots, backups, hashes and history queries use it. A scan sees the state at its start, or fails.
 """
 
+import asyncio
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import closing, contextmanager, suppress
 from functools import partial
@@ -17,6 +18,11 @@ from vard_http._storage import StorageFull
 REPLACED: Final = Status(UNAVAILABLE, "the leader has replaced this member's data")
 
 DOWNLOAD_BYTES_PER_SECOND: Final = 1 << 20
+
+_DOWNLOAD_BYTES: Final = 2 << 20
+"""A download takes about this much for its buffers."""
+
+_ROOM_CHECK_SECONDS: Final = 0.1
 
 
 def download_timeout_seconds(replica: ServerReplica, size: int) -> float:
@@ -34,6 +40,29 @@ def pinned(store: MvccStore) -> Iterator[MvccStore]:
     reader.evictable = False
     with closing(reader):
         yield store
+
+
+class Download:
+    """Counts the memory that a download can come to hold, until this object is closed or freed."""
+
+    def __init__(self, replica: ServerReplica) -> None:
+        self._downloads = replica.key_memory.downloads
+        self.holds(replica.store.snapshot_size)
+
+    def holds(self, size: int) -> None:
+        """Sets that memory. By default it is that of v2's keys, which may all be replaced."""
+        self._downloads[self] = size + _DOWNLOAD_BYTES
+
+    def close(self) -> None:
+        self._downloads.pop(self, None)
+
+
+async def room_for_download(replica: ServerReplica) -> Download:
+    """Waits until the memory has room for a further download."""
+    # The room also changes with the keys and the limit, for which there is no event.
+    while not replica.key_memory.has_room_for_download:  # noqa: ASYNC110
+        await asyncio.sleep(_ROOM_CHECK_SECONDS)
+    return Download(replica)
 
 
 def unless_replaced[T](replica: ServerReplica, slices: Iterator[T]) -> Iterator[T]:

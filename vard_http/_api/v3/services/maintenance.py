@@ -8,10 +8,10 @@ import asyncio
 import hashlib
 import re
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from typing import Final, NoReturn
 
-from vard_http._api.common.scans import download_timeout_seconds, pinned, scan
+from vard_http._api.common.scans import download_timeout_seconds, pinned, room_for_download, scan
 from vard_http._api.v3.backend.authorizer import Authorizer
 from vard_http._api.v3.backend.backend import V3Backend
 from vard_http._api.v3.backend.compaction_hash import KeysHash
@@ -282,7 +282,8 @@ class MaintenanceService(RpcService):
         rows cannot be deleted meanwhile, so a client that stalls or is very slow gets an error.
         """
         async with self._snapshot_slots.hold(host_of(stream.call.peer)):
-            with self._database() as database:
+            download = await room_for_download(self._replica)
+            with closing(download), self._database() as database:
                 is_withheld = not self._authorizer.may_read_all_of_v2(stream.call)
                 v2 = self._replica.store.freeze()
                 if is_withheld and has_v2_data(v2) and self._expects_v2(stream.call):
