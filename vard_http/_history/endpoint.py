@@ -124,6 +124,7 @@ async def history(service: Service, request: Request) -> Response:
         denial = await require_administrator(service.v2_api, request, even_with_auth_off=True)
         query.hidden = denial is None
     async with service.history_lock.hold(request.address):
+        await service.memory.uncongested(request.address)
         is_stored = await flush_history(service.replica)
         # v2's changes are read only from the disk. Without the latest, values would be wrong.
         if query.api == V2 and not is_stored:

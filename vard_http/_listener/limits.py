@@ -19,6 +19,23 @@ log = Logger("wire")
 _UNLIMITED_STREAMS: Final = (0, (1 << 32) - 1)
 """With these values of --max-concurrent-streams, etcd has no limit."""
 
+_WATCH_BYTES: Final = 5 << 10
+"""A waiting v2 watch takes this much besides its connection, mostly for its task and request."""
+
+_MIN_WATCHES: Final = 1000
+
+
+def watch_limit(config: Config) -> int:
+    """Returns how many v2 watches may be open, or 0 for no limit.
+
+    They get as much of a memory limit as the clients' buffers do, but beside those. Within them,
+    idle watches would cause a lasting shortage, during which large writes are rejected.
+    """
+    affordable = memory_limit_bytes(config.memory_limit_bytes) // CLIENT_BUFFER_DIVISOR
+    if config.max_watchers or not affordable:
+        return config.max_watchers
+    return max(_MIN_WATCHES, affordable // _WATCH_BYTES)
+
 
 def limits_streams(config: Config) -> bool:
     """Returns whether --max-concurrent-streams sets a limit."""

@@ -1,9 +1,9 @@
 """Serializes responses as Go's HTTP server does (v2 contract 1.3, 1.5)."""
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from email.utils import formatdate
 from functools import cache
-from typing import Final
+from typing import Final, Self
 
 from vard_http._listener.http1 import Head
 from vard_http._listener.responses import (
@@ -66,12 +66,28 @@ def chunk(data: bytes) -> bytes:
     return b"%x\r\n%b\r\n" % (len(data), data)
 
 
+class Chunks(bytes):
+    """Joins several parts of a streamed body, so that one system call sends them.
+
+    In HTTP/1.1 each remains a chunk of its own, because some clients parse one event per chunk.
+    """
+
+    framed: bytes
+
+    def __new__(cls, parts: Sequence[bytes]) -> Self:
+        joined = super().__new__(cls, b"".join(parts))
+        joined.framed = b"".join([chunk(part) for part in parts])
+        return joined
+
+
 def frame_part(part: bytes, missing_bytes: int) -> tuple[bytes, int]:
     """Frames a part of a streamed body, whose open chunk still lacks `missing_bytes`.
 
     Returns the bytes to write, and how many the chunk lacks after them. A chunk is its size in
     hexadecimal and its data, each followed by CRLF.
     """
+    if type(part) is Chunks:
+        return part.framed, 0
     if type(part) is ChunkStart:
         return b"%x\r\n%b" % (len(part) + part.rest_bytes, part), part.rest_bytes
     if not missing_bytes:

@@ -1,10 +1,12 @@
 """The HTTP responses that handlers return, before render.py serializes them."""
 
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator, Callable, Iterator
 from http import HTTPStatus
 from typing import Final, Self
 
 import msgspec
+
+from vard_http._listener.memory import Abortable
 
 REASON_PHRASES: Final = {status.value: status.phrase.encode() for status in HTTPStatus} | {
     413: b"Request Entity Too Large",
@@ -70,6 +72,8 @@ class Response(msgspec.Struct):
     """True if `lines` holds on to old data, so that a client which stops reading is cut off."""
     reason: bytes = b""
     """Replaces the usual phrase after the status code."""
+    on_begin: Callable[[Abortable], None] | None = None
+    """Gets the means to disconnect the client of a streamed body, before the first chunk."""
 
     @property
     def block(self) -> bytes:

@@ -21,7 +21,7 @@ from vard_http._api.v2_gateway.users import GatewayService
 from vard_http._config import Config
 from vard_http._config.identity import format_id, member_id
 from vard_http._listener import BoundSocket, ConnectionLimiter, bind
-from vard_http._listener.limits import memory_budget, stream_limit
+from vard_http._listener.limits import memory_budget, stream_limit, watch_limit
 from vard_http._listener.listeners import bound_urls
 from vard_http._listener.tls import ReloadingContext, TlsContexts, client_settings, peer_settings
 from vard_http._server.process import (
@@ -111,7 +111,7 @@ async def serve(
         sites=client_policy(config, client_tls.settings.requires_client_cert),
         v2=True,
         client_cert_auth=client_tls.settings.client_cert_auth,
-        limits=ClientLimits(connections=connections, watchers=config.max_watchers),
+        limits=ClientLimits(connections=connections, watchers=watch_limit(config)),
         memory=memory_budget(config),
     )
     stack.callback(service.close)

@@ -14,6 +14,7 @@ from vard_http._api.v3.backend.tokens import JwtTokens, SimpleTokens
 from vard_http._config import Config
 from vard_http._config.model import MAX_REQUEST_BYTES
 from vard_http._listener import MemoryBudget
+from vard_http._listener.limits import watch_limit
 from vard_http._listener.tls import TlsContexts
 from vard_http._replica import ServerReplica
 from vard_http._util.units import NANOSECONDS_PER_SECOND
@@ -51,7 +52,7 @@ def make_service(
         limits=ClientLimits(
             form_bytes=form_bytes,
             connections=connections,
-            watchers=config.max_watchers,
+            watchers=watch_limit(config),
         ),
         memory=memory,
         accounting=_make_accounting(config, replica),

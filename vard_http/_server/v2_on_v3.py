@@ -23,7 +23,6 @@ class _MirroredMemberBackend(MemberBackend):
         self.store = keys.store
         self.accounts = keys.accounts
         self.get = keys.get
-        self.pin_reads = keys.pin_reads
         self.watch = keys.watch
         self._keys = keys
         self.read_index = keys.read_index

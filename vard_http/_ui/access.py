@@ -6,6 +6,8 @@ user may read, and those that lead to readable keys. Checking whether auth is en
 in the store's statistics.
 """
 
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
 from typing import Final
 
 import msgspec
@@ -100,3 +102,11 @@ async def account(service: Service, request: Request) -> Response:
     if user is None:
         return message_response(401, "Wrong name or password")
     return uncached_json({"user": user.name.decode()})
+
+
+@asynccontextmanager
+async def turn_for_long_response(service: Service, request: Request) -> AsyncIterator[None]:
+    """Lets one long response be built at a time, and only while the clients' memory has room."""
+    async with service.search_lock.hold(request.address):
+        await service.memory.uncongested(request.address)
+        yield

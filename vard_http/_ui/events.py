@@ -5,18 +5,22 @@ A busy store produces thousands of events per second, too many for one response 
 
 import asyncio
 import contextlib
+from collections.abc import Iterator
 from typing import Final
 
 from vard_http._api.common.request import Request, Response, message_response
 from vard_http._api.http.service import Service
 from vard_http._api.v2.form import Form
 from vard_http._gocompat.urls import parse_uint64
+from vard_http._listener.handler import LARGE_WRITE_BYTES
 from vard_http._statemachine.v2 import Event, Store
+from vard_http._statemachine.v2.backlog import size_of_event
 from vard_http._ui.access import (
     ReadAccess,
     key_of,
     read_access_for,
     store_path,
+    turn_for_long_response,
     uncached_json,
 )
 from vard_http._ui.nodes import requested_format
@@ -46,17 +50,37 @@ async def events(service: Service, request: Request) -> Response:
         return message_response(503, "Too many watches")
     if after is None:
         return uncached_json({"index": store.index, "missed": False, "events": []})
-    batch, index = _visible_events(store, store_path(key), after, access)
     with contextlib.suppress(TimeoutError):
         async with asyncio.timeout(LONG_POLL_SECONDS):
-            while not batch and after + 1 >= store.history.start_index:
+            while after + 1 >= store.history.start_index:
+                if next(_visible_events(store, store_path(key), after, access), None):
+                    break
                 await _wait_for_event(store, store_path(key))
                 # The permissions may have changed meanwhile.
-                access = await read_access_for(service, request, key, recursive=True)
-                if isinstance(access, Response):
-                    return access
-                batch, index = _visible_events(store, store_path(key), after, access)
+                current = await read_access_for(service, request, key, recursive=True)
+                if isinstance(current, Response):
+                    return current
+                access = current
+    unsent = _visible_events(store, store_path(key), after, access)
+    if sum(map(size_of_event, unsent)) <= LARGE_WRITE_BYTES:
+        return _respond(store, form, key, after, access)
+    async with turn_for_long_response(service, request):
+        access = await read_access_for(service, request, key, recursive=True)
+        return access if isinstance(access, Response) else _respond(store, form, key, after, access)
+
+
+def _respond(store: Store, form: Form, key: bytes, after: int, access: ReadAccess) -> Response:
+    """Returns the first events after `after`, and the index up to which that list is complete."""
     node_format = requested_format(form)
+    index = max(after, store.index)  # `after` may be ahead of this member.
+    size = 0
+    batch = []
+    for event in _visible_events(store, store_path(key), after, access):
+        batch.append(event)
+        size += size_of_event(event)
+        if size >= MAX_RESPONSE_BYTES:
+            index = event.index
+            break
     rendered = [node_format.event(event) for event in batch]
     missed = after + 1 < store.history.start_index
     return uncached_json(
@@ -64,34 +88,23 @@ async def events(service: Service, request: Request) -> Response:
     )
 
 
-def _visible_events(
-    store: Store, path: bytes, after: int, access: ReadAccess
-) -> tuple[list[Event], int]:
-    """Returns the events after `after` that a watcher would get and the client may see.
-
-    It also returns the index up to which the list is complete. `after` may be ahead of this member.
-    """
+def _visible_events(store: Store, path: bytes, after: int, access: ReadAccess) -> Iterator[Event]:
+    """Yields the events after `after` that a watcher would get and the client may see."""
     below = path + b"/"
-    size = 0
-    batch: list[Event] = []
     for event in store.history.since(after + 1):
         inside = event.path.startswith(below) and b"/_" not in event.path[len(path) :]
         ancestor_removed = event.removes_directory and below.startswith(event.path + b"/")
         key = event.path.removeprefix(store_path(b""))
         matches = not event.refresh and (inside or ancestor_removed or event.path == path)
         if matches and access.can_see(key, directory=event.removes_directory):
-            batch.append(event)
-            size += len(event.to_json())
-            if size >= MAX_RESPONSE_BYTES:
-                return batch, event.index
-    return batch, max(after, store.index)
+            yield event
 
 
 async def _wait_for_event(store: Store, path: bytes) -> None:
     """Waits for an event at or below `path`, and briefly for others that follow it."""
     happened = asyncio.Event()
 
-    def deliver(_: Event) -> bool:
+    def deliver(_: object) -> bool:
         happened.set()
         return False
 

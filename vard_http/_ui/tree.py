@@ -16,11 +16,13 @@ from vard_http._api.v2.form import Form
 from vard_http._monitoring.reports.search import matcher
 from vard_http._replica import ReplicaError
 from vard_http._statemachine.v2 import Directory, Node, StoreError, errors
+from vard_http._statemachine.v2.tree import size_of
 from vard_http._ui.access import (
     ReadAccess,
     key_of,
     read_access_for,
     store_path,
+    turn_for_long_response,
     uncached_json,
 )
 from vard_http._ui.nodes import NodeFormat, requested_format
@@ -40,6 +42,9 @@ NAMES_PER_SLICE: Final = 10_000
 SEARCH_TIMEOUT_SECONDS: Final = 5.0
 _QUORUM_TIMEOUT_SECONDS: Final = 5.0
 
+_SUBTREE_DIVISOR: Final = 2
+"""A subtree may have this part of the clients' budget, so that its JSON in base64 still fits."""
+
 _HIDDEN_MARKER: Final = ord("_")
 """A v2 node whose name starts with this byte is hidden."""
 
@@ -56,7 +61,6 @@ async def tree(service: Service, request: Request) -> Response:
     then makes the read linearizable, and `recursive` returns the whole subtree. With `readable`,
     that has only what the client may read, instead of being refused.
     """
-    key = key_of(request)
     form = Form(b"", request.query)
     node_format = requested_format(form, VALUE_PREVIEW_BYTES)
     recursive = node_format.is_base64 and b"recursive" in form.values
@@ -66,6 +70,17 @@ async def tree(service: Service, request: Request) -> Response:
                 await service.replica.requests.read_barrier()
         except TimeoutError, ReplicaError:
             return message_response(503, "This member has no contact with a quorum")
+    if not recursive and _parse_limit(form) <= DEFAULT_LIMIT:
+        return await _read_tree(service, request, form, recursive=False)
+    async with turn_for_long_response(service, request):
+        return await _read_tree(service, request, form, recursive=recursive)
+
+
+async def _read_tree(
+    service: Service, request: Request, form: Form, *, recursive: bool
+) -> Response:
+    key = key_of(request)
+    node_format = requested_format(form, VALUE_PREVIEW_BYTES)
     access = await read_access_for(service, request, key, recursive=recursive)
     if isinstance(access, Response):
         return access
@@ -117,7 +132,9 @@ async def _subtree(
     nodes. For others, `complete` is false if any is omitted. `writable` says whether the client may
     change every node, and `partial` whether it may read only some of them.
     """
-    key, _ = top
+    key, found = top
+    if isinstance(found, Directory) and size_of(found) > service.memory.limit // _SUBTREE_DIVISOR:
+        return message_response(413, "This directory is too large for the web UI: use vardctl")
     entries = [top]
     for path, node in entries:  # The list grows while it is read.
         if isinstance(node, Directory):
@@ -174,7 +191,7 @@ async def search(service: Service, request: Request) -> Response:
     deadline = clocks.monotonic() + SEARCH_TIMEOUT_SECONDS
     matches: list[_PathAndNode] = []
     more = False
-    async with service.search_lock.hold(request.address):
+    async with turn_for_long_response(service, request):
         for visited, (path, node) in enumerate(_walk(service, key, access)):
             if visited % NODES_PER_SLICE == NODES_PER_SLICE - 1:
                 await asyncio.sleep(0)
@@ -187,11 +204,11 @@ async def search(service: Service, request: Request) -> Response:
                 matches.append((path, node))
             if more:
                 break
-    node_format = requested_format(form, VALUE_PREVIEW_BYTES)
-    first_matches = sorted(matches[:limit], key=lambda match: match[0])
-    nodes = await _render_entries(first_matches, access, node_format)
-    index = service.v2_api.store.index
-    return uncached_json({"index": index, "more": more, "nodes": nodes, **node_format.marker})
+        node_format = requested_format(form, VALUE_PREVIEW_BYTES)
+        first_matches = sorted(matches[:limit], key=lambda match: match[0])
+        nodes = await _render_entries(first_matches, access, node_format)
+        index = service.v2_api.store.index
+        return uncached_json({"index": index, "more": more, "nodes": nodes, **node_format.marker})
 
 
 def _walk(

@@ -25,7 +25,7 @@ _TTL_MEMORY_BYTES: Final = 250
 """A v2 TTL has entries in a heap and in a dictionary."""
 
 _TREE_COPIES: Final = 2
-"""A snapshot from the leader is loaded beside the v2 tree, and a listing keeps replaced values."""
+"""A snapshot from the leader is loaded beside the v2 tree, and a backup keeps replaced values."""
 
 _LOG_DIVISOR: Final = 3
 """Each entry also leaves a change for the key history, and a replaced value in a frozen tree."""

@@ -7,7 +7,7 @@ from urllib.parse import urlsplit
 import pytest
 
 from tests.harness.timeouts import TIMEOUT_SECONDS
-from vard_http._statemachine.v2 import Listing
+from vard_http._statemachine.v2.listing import ListingRenderer
 from vard_http.embed import Server
 
 pytestmark = pytest.mark.ci
@@ -19,19 +19,18 @@ class SlowListing:
         self.has_ended = threading.Event()
         self.body = b""
 
-    def render(self, body):
-        try:
-            while not self.may_end.is_set():
-                yield
-            body += self.body
-        finally:
-            self.has_ended.set()
+    def render_slice(self, renderer):
+        if not self.may_end.is_set():
+            return b""
+        renderer._open.clear()
+        return self.body
 
 
 @pytest.fixture
 def listing(monkeypatch):
     slow = SlowListing()
-    monkeypatch.setattr(Listing, "render_in_slices", slow.render)
+    monkeypatch.setattr(ListingRenderer, "render_slice", lambda self: slow.render_slice(self))
+    monkeypatch.setattr(ListingRenderer, "close", lambda _: slow.has_ended.set())
     return slow
 
 
@@ -58,4 +57,4 @@ def test_a_client_that_half_closes_gets_its_whole_response(listing, client, size
         listing.may_end.set()
         response += stream.read()
     assert response.startswith(b"HTTP/1.1 200 OK\r\n")
-    assert listing.body in response
+    assert response.partition(b"\r\n\r\n")[2].count(b"x") == size

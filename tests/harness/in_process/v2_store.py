@@ -1,6 +1,7 @@
 """Helpers for the store's tests: a fixed time, shortcuts and random commands."""
 
 import json
+from collections.abc import Sequence
 from typing import Any
 
 from hypothesis import strategies as st
@@ -59,11 +60,10 @@ class EventCollector:
         self.events: list[Event] = []
         self.capacity = capacity
 
-    def __call__(self, event: Event) -> bool:
-        if len(self.events) == self.capacity:
-            return False
-        self.events.append(event)
-        return True
+    def __call__(self, events: Sequence[Event]) -> bool:
+        room = self.capacity - len(self.events)
+        self.events += events[:room]
+        return len(events) <= room
 
     @property
     def received(self) -> list[tuple[str, bytes]]:

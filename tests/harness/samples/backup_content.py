@@ -1,6 +1,7 @@
 """Provides recorded etcd directories and sample data for the backup tests."""
 
 import tarfile
+from collections.abc import Sequence
 from pathlib import Path
 
 import msgspec
@@ -14,7 +15,7 @@ from vard_http._backup.etcd.directory import open_directory
 from vard_http._backup.etcd.files import EtcdFiles
 from vard_http._statemachine import ServerMachine
 from vard_http._statemachine.mvcc.log.apply import V3Applier
-from vard_http._statemachine.v2 import Store, StoreError
+from vard_http._statemachine.v2 import Event, Store, StoreError
 from vard_http._statemachine.vard_sessions import ClientRequest
 
 
@@ -51,8 +52,8 @@ def first_event(store: Store, since: int) -> str:
     """Returns the immediate response to a recursive watch of all keys, or "" if it would wait."""
     bodies: list[str] = []
 
-    def deliver(event: object) -> bool:
-        bodies.append(event.to_json().decode())  # type: ignore[attr-defined]
+    def deliver(events: Sequence[Event]) -> bool:
+        bodies.append(events[0].to_json().decode())
         return True
 
     try:

@@ -12,7 +12,7 @@ import pytest
 from tests.harness.tiers import first_in_smoke
 from tests.simulated.simulator.system.process import Machine, Process, System
 from tests.simulated.simulator.system.seams import simulated_system
-from vard_http._api.v2.listings import ListingQueue, Rendering
+from vard_http._api.v2.listings.queue import ListingQueue, Rendering
 from vard_http._listener.fairness import costs, queues
 from vard_http._listener.fairness.scheduler import QUEUE_SECONDS, SLICE_SECONDS, FairScheduler
 from vard_http._listener.fairness.shares import ScanLock, SharePolicy
@@ -286,20 +286,18 @@ async def test_clients_take_turns_for_scans_and_a_few_name_nobody(is_enabled, ex
 @in_virtual_time
 async def test_a_short_listing_does_not_wait_for_a_long_one_of_its_address():
     listings = ListingQueue(slice_seconds=5)
-    request = mock.Mock(address="a")
     with mock.patch.object(clocks, "monotonic", side_effect=range(1000)):
-        assert not listings.start(Rendering(request, iter(range(100)), mock.Mock()))
-        assert listings.start(Rendering(request, iter(range(3)), mock.Mock()))
+        assert not listings.start(Rendering("a", iter(range(100)), mock.Mock()))
+        assert listings.start(Rendering("a", iter(range(3)), mock.Mock()))
 
 
 @pytest.mark.parametrize(("long_ones", "own_slices"), [(40, 4), (10, 30), (40, 30)])
 @in_virtual_time
 async def test_a_listing_passes_the_longer_ones_of_its_address(long_ones, own_slices):
     listings = ListingQueue(slice_seconds=0)
-    request = mock.Mock(address="a", is_abandoned=False)
     done = []
     for slices in [100] * long_ones + [own_slices]:
         respond = functools.partial(done.append, slices)
-        listings.start(Rendering(request, iter(range(slices)), respond))
+        listings.start(Rendering("a", iter(range(slices)), respond))
     await asyncio.sleep(1)
     assert done == [own_slices] + [100] * long_ones

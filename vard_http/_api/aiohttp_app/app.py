@@ -42,9 +42,6 @@ from vard_http._listener.http1 import MAX_HEAD_BYTES
 from vard_http._listener.responses import SuccessResponse
 from vard_http._listener.websocket import wants_websocket
 
-WATCH_BYTES: Final = 5 << 10
-"""A waiting watch takes this much besides its connection, mostly for its task and its request."""
-
 
 async def handle_keys(request: web.Request) -> web.StreamResponse:
     """Reads, writes or watches a key of /v2/keys. The response to a watch is a stream of events."""
@@ -68,7 +65,6 @@ async def _watch(request: web.Request, exchange: Exchange, watch: Watch) -> web.
     if isinstance(events, Response):
         return exchange.response(events)
     try:
-        exchange.hold(WATCH_BYTES)
         response, writer = await exchange.begin(request, Response(200, events.headers))
         events.begin(writer)
         await writer.ended()

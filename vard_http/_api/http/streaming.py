@@ -67,6 +67,8 @@ async def send_body(service: Service, response: Response, writer: BodyWriter) ->
     complete one.
     """
     timeout = SEND_TIMEOUT_SECONDS if response.times_out or response.parts is not None else None
+    if response.on_begin is not None:
+        response.on_begin(writer)
     try:
         async with aclosing(chunks_of(service, response)) as chunks:
             async for chunk in chunks:

@@ -31,6 +31,7 @@ from vard_http._statemachine.v2 import (
     errors,
 )
 from vard_http._statemachine.v2.auth_store import Accounts
+from vard_http._statemachine.v2.watch import Deliver
 from vard_http._statemachine.v2_history import AuthoredCommand
 from vard_http._util.logger import Logger
 from vard_http.raft import NOBODY
@@ -67,9 +68,6 @@ class Backend(Protocol):
     def get(self, path: bytes, recursive: bool = ..., sorted: bool = ..., *, now: int) -> Event:
         """Reads from the local copy, which may be stale. Raises StoreError."""
 
-    def pin_reads(self) -> None:
-        """Keeps the directories that were just read unchanged while they are being rendered."""
-
     def read_index(self, callback: Callable[[ReplicaError | None], None], /) -> None:
         """Calls `callback` once every write acknowledged so far can be read locally."""
 
@@ -83,7 +81,7 @@ class Backend(Protocol):
         recursive: bool = ...,
         stream: bool = ...,
         since: int = ...,
-        deliver: Callable[[Event], bool],
+        deliver: Deliver,
         on_gap: Callable[[], None] = ...,
     ) -> Watcher:
         """Passes events to `deliver`, like `Store.watch`. Raises StoreError (401)."""
@@ -140,7 +138,6 @@ class MemberBackend:
         self.accounts = Accounts(store)
         # These are bound directly, because a wrapper would add a call to every request.
         self.get = store.get
-        self.pin_reads = store.pin_reads
         self.watch = store.watch
         self.raft_position = replica.raft_position
         store.on_deliver_error(lambda error: log.error("a watcher failed", exc_info=error))

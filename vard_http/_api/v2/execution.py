@@ -16,11 +16,12 @@ from vard_http._api.v2 import keys as keyspace
 from vard_http._api.v2.authorizer import KeysAuthorizer
 from vard_http._api.v2.backend import Backend, Outcome
 from vard_http._api.v2.keys import Get, KeysRequest, Operation, Watch, Write, parse_operation
-from vard_http._api.v2.listings import ListingBody, ListingQueue, Rendering
+from vard_http._api.v2.listings.result import ListingResult, Reader
+from vard_http._api.v2.listings.service import ListingService
 from vard_http._api.v2.metering import Caller, KeysMeter, MeteredRequest
 from vard_http._api.v2.rendered_files import RenderedFiles
 from vard_http._config.identity import format_id
-from vard_http._listener import BrokenBody
+from vard_http._listener import BrokenBody, MemoryBudget
 from vard_http._listener.responses import SuccessResponse, header_block
 from vard_http._replica import (
     REQUEST_BUCKETS_SECONDS,
@@ -35,9 +36,6 @@ from vard_http._util import clocks
 
 Respond = Callable[[Response], None]
 StartWatch = Callable[[Watch], None]
-
-RENDER_SLICE_SECONDS: Final = 0.001
-"""Rendering large directories yields to the event loop after this long."""
 
 _POSITION_HEADERS: Final = b"X-Etcd-Index: %d\r\nX-Raft-Index: %d\r\nX-Raft-Term: %d\r\n"
 _TOO_MANY_WATCHERS: Final = b"etcdserver: too many watchers"
@@ -64,6 +62,7 @@ class KeysService:
         backend: Backend,
         limits: ClientLimits,
         accounting: Accounting,
+        memory: MemoryBudget,
         authorizer: KeysAuthorizer,
     ) -> None:
         self.backend = backend
@@ -82,7 +81,7 @@ class KeysService:
         self._headers_position: tuple[int, int, int] | None = None
         self._success_headers = b""
         """All reads between two writes have the same headers."""
-        self._listings = ListingQueue(RENDER_SLICE_SECONDS)
+        self._listings = ListingService(memory)
 
     def handle_keys(
         self,
@@ -214,31 +213,37 @@ class KeysService:
             response = SuccessResponse(200, headers, self._files.body_of(result))
             request.respond(response, self.durations[method_label])
         elif type(result) is Listing:
-            # A large directory is rendered in slices, and must not change between them.
             request.listed_at = clocks.monotonic()
-            body = ListingBody(result)
-            end = partial(self._respond_with_listing, method_label, request, result, body)
-            if not self._listings.start(Rendering(request, body.fill(), end)):
-                self.backend.pin_reads()
+            respond = partial(self._respond_with_listing, method_label, result.index)
+            retry = partial(self._get, get, method_label, request, None)
+            self._listings.serve(result, Reader(request, respond), retry)
         else:
             self._respond_with_outcome(method_label, request, False, result)
 
     def _respond_with_listing(
-        self, method_label: bytes, request: MeteredRequest, listing: Listing, body: ListingBody
+        self, method_label: bytes, index: int, result: ListingResult, reader: Reader
     ) -> None:
         """Sends a listing whose first part is rendered. The rest, if any, follows as a stream."""
-        if body.is_complete:
-            self._respond_with_outcome(method_label, request, False, listing, body.part)
-            return
-        headers = self.success_headers(listing.index)
+        request = reader.request
+        headers = self.success_headers(index)
         durations = self.durations[method_label]
-        if request.is_head:
+        if result.is_short:
+            body = result.whole_body()
+            result.remove_reader(reader)
+            request.respond(SuccessResponse(200, headers, body), durations)
+        elif request.is_head:
+            result.remove_reader(reader)
             request.respond(Response(200, headers), durations)
-            return
-        self.backend.pin_reads()
-        lines = self._listings.stream(request, body)
-        response = Response(200, headers, lines=lines, finite=True, times_out=True)
-        request.begin_stream(response, durations)
+        else:
+            response = Response(
+                200,
+                headers,
+                lines=result.stream(reader),
+                finite=True,
+                times_out=True,
+                on_begin=reader.set_connection,
+            )
+            request.begin_stream(response, durations)
 
     def _respond_with_outcome(
         self,
@@ -246,11 +251,10 @@ class KeysService:
         request: MeteredRequest,
         brief: bool,
         outcome: Outcome,
-        listing: bytearray | None = None,
     ) -> None:
         """Responds, and records the request under `method_label`."""
         if isinstance(outcome, Event):
-            body = listing or (outcome.to_brief_json() if brief else outcome.to_json())
+            body = outcome.to_brief_json() if brief else outcome.to_json()
             commit, term = self.backend.raft_position()
             headers = self._success_template % (outcome.index, commit, term)
             status = 201 if outcome.prev is None and outcome.is_new else 200

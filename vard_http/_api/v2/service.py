@@ -5,6 +5,7 @@ from vard_http._api.common.open_watches import OpenWatches
 from vard_http._api.v2.administration import AuthAdministration
 from vard_http._api.v2.authorizer import KeysAuthorizer
 from vard_http._api.v2.backend import Backend
+from vard_http._api.v2.delivery import EventDelivery
 from vard_http._api.v2.execution import ClientLimits, KeysService
 from vard_http._listener import MemoryBudget
 from vard_http._listener.fairness.shares import Budget, Shares
@@ -25,9 +26,10 @@ class V2Service(KeysService):
         protection: Protection | None,
     ) -> None:
         """`protection` is None in a gateway, which has no accounts of its own."""
-        super().__init__(backend, limits, accounting, authorizer)
+        super().__init__(backend, limits, accounting, memory, authorizer)
         self.store = backend.store
         self.memory = memory
+        self.delivery = EventDelivery(backend.store, memory)
         self.watch_shares = Shares(Budget.V2_WATCHES, limits.watchers, memory.shares)
         authorizer.passwords.shares = memory.shares
         self._protection = protection

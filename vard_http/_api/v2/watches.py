@@ -1,12 +1,13 @@
 """Starts the long polls and streams of /v2/keys, and writes their events."""
 
-from collections.abc import Callable, Hashable
+from collections.abc import Callable, Hashable, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Final
 
 from vard_http._api.common.request import Credentials, Response
 from vard_http._api.v2.authorizer import WatchRights
+from vard_http._api.v2.delivery import EventDelivery
 from vard_http._api.v2.keys import Watch
 from vard_http._api.v2.service import V2Service
 from vard_http._gocompat.encoding import KEYS_PREFIX
@@ -37,7 +38,7 @@ def open_watch(
     if not _is_allowed(watch, service.open_watches.rights_of(client)):
         # The permissions have changed since the request was authorized.
         return service.unauthorized()
-    stream = EventStream(watch.stream, credentials)
+    stream = EventStream(watch.stream, credentials, service.delivery)
     try:
         watcher = service.backend.watch(
             watch.path,
@@ -95,42 +96,46 @@ class EventStream:
     continues: bool
     """Whether the response stays open after an event."""
     credentials: Credentials
+    _delivery: EventDelivery
     headers: bytes = b""
     """The header lines of the response, with the index at which the watch has begun."""
     watcher: Watcher | None = None
     backlog: int = 0
     """Counts the events that were written since the client stopped keeping up."""
     _writer: BodyWriter | None = None
-    _early: list[Event | None] = field(default_factory=list)
-    """Holds the events that are delivered before `begin`. None stands for the end."""
+    _early: list[Sequence[Event] | None] = field(default_factory=list)
+    """Holds the batches that are delivered before `begin`. None stands for the end."""
 
     def begin(self, writer: BodyWriter) -> None:
         """Starts writing events. Call it after the response's headers have been sent."""
         self._writer = writer
         while self._early:
-            event = self._early.pop(0)
-            if event is None:
+            events = self._early.pop(0)
+            if events is None:
                 self.end()
-            elif not self.deliver(event):
+            elif not self.deliver(events):
                 self.cancel()
                 self._early.clear()
 
-    def deliver(self, event: Event) -> bool:
-        """Writes an event. Returns False if the store should drop the watcher."""
+    def deliver(self, events: Sequence[Event]) -> bool:
+        """Writes a batch of events at once. Returns False if the store should drop the watcher."""
         writer = self._writer
         if writer is None:
-            has_room = len(self._early) < MAX_BACKLOG_EVENTS
-            self._early.append(event if has_room else None)
+            has_room = sum(len(each or ()) for each in self._early) < MAX_BACKLOG_EVENTS
+            self._early.append(events if has_room else None)
             return has_room
         if not self.continues:
             # No limit is needed here: the connection reads no further request while it is paused.
-            writer.end(event.to_json())
+            writer.end(self._delivery.encode(events))
             return True
-        self.backlog = self.backlog + 1 if writer.write_paused else 0
-        if self.backlog and self._is_too_far_behind(writer):
+        if not writer.write_paused:
+            self.backlog = 0
+        elif self._is_too_far_behind(writer):
             writer.end()
             return False
-        writer.send(event.to_json())
+        else:
+            self.backlog += len(events)
+        writer.send(self._delivery.encode(events))
         return True
 
     def end(self) -> None:
@@ -148,4 +153,4 @@ class EventStream:
     def _is_too_far_behind(self, writer: BodyWriter) -> bool:
         pressure = writer.under_memory_pressure
         limit = MAX_UNSENT_BYTES_UNDER_PRESSURE if pressure else MAX_UNSENT_BYTES
-        return self.backlog > MAX_BACKLOG_EVENTS or writer.unsent_bytes > limit
+        return self.backlog >= MAX_BACKLOG_EVENTS or writer.unsent_bytes > limit

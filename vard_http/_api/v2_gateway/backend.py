@@ -78,7 +78,6 @@ class GatewayBackend:
         self.store: Store = mirror
         self.accounts: Accounts = UpstreamAccounts(upstream)
         self.get = mirror.get
-        self.pin_reads = mirror.pin_reads
         self.watch = mirror.watch
         self._permissions: UserPermissions | None = None
         self._tasks: set[asyncio.Task[None]] = set()

@@ -247,9 +247,8 @@ class TreeMirror(PlanningStore):
             found = self.peek(path)
             if not isinstance(found, Directory) or found.children:
                 return
-            name = names.pop()
-            del self._tree.writable_directory(names, revision).children[name]
-            self._tree.size -= node_size(name, found.node)
+            del self._tree.writable_parent(names, revision).children[names[-1]]
+            self._tree.size -= node_size(names.pop(), found.node)
 
 
 def build_content(revision: int, keys: Iterable[KeyValue]) -> MirrorContent:

@@ -34,7 +34,7 @@ class Event(msgspec.Struct, gc=False):
     `path` is the internal path (`/1/foo`). `index` is the etcd index after the operation, which the
     response carries as X-Etcd-Index. `node` is the new state, or None if the key was removed, and
     `prev` is the old state. `now` is the time of the operation in nanoseconds; the rendered `ttl`
-    is relative to it. Watchers are not notified of a `refresh`. `rendered` caches the JSON body.
+    is relative to it. Watchers are not notified of a `refresh`.
     """
 
     action: str
@@ -44,7 +44,6 @@ class Event(msgspec.Struct, gc=False):
     prev: Node | None
     now: int
     refresh: bool = False
-    rendered: bytes | None = None
 
     @property
     def is_new(self) -> bool:
@@ -56,20 +55,14 @@ class Event(msgspec.Struct, gc=False):
         """Returns whether the operation removed a directory and its descendants."""
         return self.node is None and self.prev is not None and self.prev.value is None
 
-    def to_json(self) -> bytes:
-        """Returns the response body with its trailing newline, and caches it."""
-        body = self.rendered
-        if body is None:
-            body = self.rendered = self._render()
-        return body
-
     def to_brief_json(self) -> bytes:
         """Returns the response body for a request with noValueOnSuccess."""
         if self.action in _BRIEF_ACTIONS:
             return b'{"action":"%b"}\n' % self.action.encode()
         return self.to_json()
 
-    def _render(self) -> bytes:
+    def to_json(self) -> bytes:
+        """Returns the response body with its trailing newline."""
         key = escape(self.path.removeprefix(KEYS_PREFIX))
         prev = self.prev
         action = self.action.encode()

@@ -48,10 +48,7 @@ class EventHistory:
         events = self._events
         node = event.node
         prev = event.prev
-        if events:
-            # The previous event has been delivered, so its cached body can be freed.
-            events[-1].rendered = None
-        else:
+        if not events:
             self.start_index = self.start_index or event.index
         events.append(event)
         size = len(event.path)

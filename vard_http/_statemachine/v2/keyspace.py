@@ -73,7 +73,7 @@ class Keyspace:
     def get(self, path: bytes, recursive: bool = False, sorted: bool = False, *, now: int) -> Event:
         """Reads a node (v2 contract 5.7). Raises 100, 104.
 
-        For a directory the event is a Listing, which must be rendered before the next write.
+        For a directory the event is a Listing, which is valid until the next write.
         """
         self._action = GET
         self.recursive_gets += recursive
@@ -82,7 +82,9 @@ class Keyspace:
         if isinstance(found, Node):
             return Event(GET, path, self.index, found, None, now)
         fields = GET, path, self.index, found.node, None, now
-        return Listing(*fields, directory=found, recursive=recursive, ordered=sorted)
+        return Listing(
+            *fields, tree=self._tree, directory=found, recursive=recursive, ordered=sorted
+        )
 
     def set(
         self,
@@ -255,14 +257,16 @@ class Keyspace:
         """Removes a node and its descendants."""
         names = split(path)
         index = self.index = self.index + 1
-        found = self._tree.writable_directory(names[:-1], index).children.pop(names[-1])
+        # A view of the directory itself leaves the tree in the next step, and then still reads it.
+        is_shared = self._recorder is not None or bool(self._tree.views)
+        found = self._tree.writable_parent(names, index).children.pop(names[-1])
         directory = found if isinstance(found, Directory) else None
         node = found.node if isinstance(found, Directory) else found
         self._tree.size -= node_size(names[-1], node)
         if node.expires:
             self._ttl.discard(path)
         if directory is not None:
-            self._sweeper.add(path, directory, shared=self._recorder is not None)
+            self._sweeper.add(path, directory, shared=is_shared)
         return self._publish(Event(action, path, index, None, node, now), directory)
 
     def _put_node(
@@ -282,7 +286,7 @@ class Keyspace:
         expires = normalize_expiry(expires or 0)
         tree = self._tree
         node = Node(None if directory else value, index, index, expires)
-        parent = tree.writable_directory(names[:-1], index)
+        parent = tree.writable_parent(names, index)
         parent.children[names[-1]] = Directory(node, {}, tree.epoch) if directory else node
         if prev is None:
             tree.size += node_size(names[-1], node)
@@ -307,7 +311,7 @@ class Keyspace:
         names = split(path)
         old_value = prev.value or b""
         node = Node(old_value if refresh else value, index, prev.created, expires or 0)
-        self._tree.writable_directory(names[:-1], index).children[names[-1]] = node
+        self._tree.writable_parent(names, index).children[names[-1]] = node
         self._tree.size += len(node.value or b"") - len(old_value)
         self._reschedule_expiry(path, node.expires, prev.expires)
         return self._publish(Event(action, path, index, node, prev, now, refresh))
@@ -317,8 +321,8 @@ class Keyspace:
     ) -> Event:
         """Changes the expiry time of the directory at `path`."""
         index = self.index = self.index + 1
-        directory = self._tree.writable_directory(split(path), index)
-        directory.node = Node(None, prev.modified, prev.created, expires)
+        node = Node(None, prev.modified, prev.created, expires)
+        self._tree.replace_directory_node(split(path), node)
         self._reschedule_expiry(path, expires, prev.expires)
         event_node = Node(None, index, prev.created, expires)
         return self._publish(Event(event.UPDATE, path, index, event_node, prev, now, refresh))

@@ -4,9 +4,12 @@ A directory can be huge, so it is rendered in slices, between which the event lo
 Consecutive files are rendered in batches, which is twice as fast as one by one.
 """
 
-from collections.abc import Generator, Iterator
+from collections.abc import Iterator
+from contextlib import closing
 from heapq import merge
 from typing import Any, Final
+
+import msgspec
 
 from vard_http._gocompat.encoding import escape, escape_all, public_path
 from vard_http._statemachine.v2.event import (
@@ -16,141 +19,191 @@ from vard_http._statemachine.v2.event import (
     render_expiry,
     render_node,
 )
-from vard_http._statemachine.v2.tree import Directory
+from vard_http._statemachine.v2.tree import Directory, Node, Tree, split
+from vard_http._statemachine.v2.view import HIDDEN_MARKER, DirectoryView, ViewedDirectory
 
-_HIDDEN_MARKER: Final = ord("_")
-"""A node whose name starts with this byte is omitted from listings."""
 _BEFORE_FIRST_CHILD: Final = b',"nodes":['
 _BETWEEN_CHILDREN: Final = b","
 _FILE_TEMPLATE: Final = b',{"key":"%b/%%b","value":"%%b"%%b,"modifiedIndex":%%d,"createdIndex":%%d}'
 """This is formatted twice: first with the directory's key, then with the fields of a file."""
 _FIELDS_PER_FILE: Final = 5
 """A batch is a flat list with the name, value, expiry time and two indexes of each file."""
-_FIELDS_PER_SLICE: Final = 512 * _FIELDS_PER_FILE
-"""Limits both the size of a batch and the work in one slice."""
-_DIRECTORY_COST: Final = 16
-"""A directory counts as this many fields of work."""
-_VALUE_BYTES_PER_SLICE: Final = 128 << 10
-"""A slice also ends once its values have this size."""
+_FILES_PER_SLICE: Final = 512
+"""A slice does as much work as this many small files take."""
+_BYTES_PER_FILE: Final = 256
+"""Each this many bytes of keys and values count as one more file."""
+_FILES_PER_DIRECTORY: Final = 4
 _NAMES_PER_SORT: Final = 8 * 1024
 """Names are sorted in runs of this length. Merging the runs is no slower than one large sort."""
+_NAME_REFERENCE_BYTES: Final = 8
 
 
 class Listing(Event, kw_only=True, gc=False):
     """The event for a GET of a directory.
 
-    It refers to the live directory, so it must be rendered before the next write unless
-    `Store.pin_reads` is called first.
+    It refers to the live tree, so it must be rendered, or get its renderer, before the next write.
     """
 
+    tree: Tree
     directory: Directory
     recursive: bool
     ordered: bool
 
-    def _render(self) -> bytes:
-        body = bytearray()
-        for _ in self.render_in_slices(body):
-            pass
-        return bytes(body)
+    @property
+    def version(self) -> object:
+        """Returns an object that stays the same for as long as the directory's content does."""
+        return self.tree.version_of(self.directory)
 
-    def render_in_slices(self, body: bytearray) -> Iterator[None]:
-        """Appends the output of `to_json` to `body`, and yields every few milliseconds."""
-        parts = [b'{"action":"get","node":']
-        for _ in self._render_directory(escape(public_path(self.path)), parts):
-            body += b"".join(parts)
-            parts.clear()
-            yield
-        parts.append(b"}\n")
-        body += b"".join(parts)
+    def to_json(self) -> bytes:
+        parts = []
+        with closing(ListingRenderer(self)) as renderer:
+            while not renderer.is_complete:
+                parts.append(renderer.render_slice())
+        return b"".join(parts)
 
-    def _render_directory(self, key: bytes, parts: list[bytes]) -> Iterator[None]:
-        """Appends the directory's JSON to `parts`, and yields after each slice of work.
 
-        The walk uses an explicit stack because keys may be nested beyond the recursion limit.
-        """
+class _OpenDirectory(msgspec.Struct):
+    """Holds the position in a directory whose JSON has begun. It refers to no part of the tree."""
+
+    name: bytes
+    key: bytes
+    node: Node
+    held_bytes: int
+    names: Iterator[bytes]
+    """Yields the remaining children, once nothing is `unsorted`."""
+    unsorted: list[bytes]
+    sorted_runs: list[list[bytes]] = []
+    separator: bytes = _BEFORE_FIRST_CHILD
+
+    def sort_run(self) -> None:
+        self.sorted_runs.append(sorted(self.unsorted[-_NAMES_PER_SORT:]))
+        del self.unsorted[-_NAMES_PER_SORT:]
+        if not self.unsorted:
+            self.names = merge(*self.sorted_runs)
+
+
+class ListingRenderer:
+    """Renders a listing as of its own moment, whatever is written between the slices.
+
+    It must be closed, because each write has to consider its view until then. The walk uses an
+    explicit stack, because keys may be nested beyond the recursion limit.
+    """
+
+    def __init__(self, listing: Listing) -> None:
+        self.view = DirectoryView(listing.tree, split(listing.path), recursive=listing.recursive)
+        self.now = listing.now
+        """Each `ttl` is relative to this time. It may be changed until `has_ttl`."""
+        self.has_ttl = False
+        self.position_bytes = 0
+        """The memory of the names in the directories that have begun and not ended."""
+        self._recursive = listing.recursive
+        self._ordered = listing.ordered
+        self._parts = [b'{"action":"get","node":']
+        self._open: list[_OpenDirectory] = []
+        self._begin_directory(b"", escape(public_path(listing.path)), self.view.top())
+
+    @property
+    def is_complete(self) -> bool:
+        return not self._open
+
+    def close(self) -> None:
+        self.view.close()
+
+    def render_slice(self) -> bytes:
+        """Returns the next part of the JSON, which is empty while names are being sorted."""
+        viewed = [self.view.top()]
+        for directory in self._open[1:]:
+            viewed.append(viewed[-1].subdirectory(directory.name))
         work = 0
-        value_bytes = 0
-        now = self.now
-        ancestors: list[tuple[bytes, Directory, Iterator[bytes]]] = []
-        directory = self.directory
-        prefix = key
-        names = yield from self._child_names(directory)
-        parts.append(render_directory_start(key, directory.node, now))
-        batch: list[bytes | int | None] = []
-        separator = _BEFORE_FIRST_CHILD
-        while True:
-            children = directory.children
-            for name in names:
-                if name[0] == _HIDDEN_MARKER:
-                    continue
-                child = children[name]
-                if not isinstance(child, Directory):
-                    value = child.value or b""
-                    batch += (name, value, child.expires, child.modified, child.created)
-                    value_bytes += len(value)
-                    if len(batch) == _FIELDS_PER_SLICE or value_bytes > _VALUE_BYTES_PER_SLICE:
-                        value_bytes = 0
-                        parts += (separator, _render_files(prefix, batch, now))
-                        batch = []
-                        separator = _BETWEEN_CHILDREN
-                        yield
-                    continue
-                work += len(batch) + _DIRECTORY_COST
-                if work > _FIELDS_PER_SLICE or value_bytes > _VALUE_BYTES_PER_SLICE:
-                    work = 0
-                    value_bytes = 0
-                    yield
-                # The batched files precede this child, so they must be written first.
-                if batch:
-                    parts += (separator, _render_files(prefix, batch, now))
-                    batch = []
-                    separator = _BETWEEN_CHILDREN
-                key = b"%b/%b" % (prefix, escape(name))
-                parts.append(separator)
-                separator = _BETWEEN_CHILDREN
-                if not self.recursive:
-                    parts.append(render_node(key, child.node, now))
+        while self._open and work < _FILES_PER_SLICE:
+            current = self._open[-1]
+            if current.unsorted:
+                current.sort_run()
+                break
+            work, name = self._render_files(current, viewed[-1], work)
+            if name is not None:
+                child = viewed[-1].subdirectory(name)
+                key = b"%b/%b" % (current.key, escape(name))
+                work += _FILES_PER_DIRECTORY + len(key) // _BYTES_PER_FILE
+                self._begin_child(current)
+                if self._recursive:
+                    work += len(child.directory.children) // _FILES_PER_DIRECTORY
+                    self._begin_directory(name, key, child)
+                    viewed.append(child)
                 else:
-                    # Descend. The saved iterator resumes the parent after this child.
-                    ancestors.append((prefix, directory, names))
-                    directory = child
-                    prefix = key
-                    names = yield from self._child_names(child)
-                    parts.append(render_directory_start(key, directory.node, now))
-                    separator = _BEFORE_FIRST_CHILD
-                    break
+                    self.has_ttl |= bool(child.node.expires)
+                    self._parts.append(render_node(key, child.node, self.now))
+            elif work < _FILES_PER_SLICE:
+                self._end_directory()
+                viewed.pop()
+        part = b"".join(self._parts)
+        self._parts.clear()
+        return part
+
+    def _render_files(
+        self, current: _OpenDirectory, viewed: ViewedDirectory, work: int
+    ) -> tuple[int, bytes | None]:
+        """Renders files up to the next subdirectory, the slice's end or the directory's end.
+
+        Returns the slice's `work` so far, and the name of the subdirectory if there is one.
+        """
+        children = viewed.directory.children
+        replaced = viewed.changes.entries
+        key_bytes = len(current.key) + _BYTES_PER_FILE
+        batch: list[Any] = []
+        subdirectory = None
+        for name in current.names:
+            if name[0] == HIDDEN_MARKER:
+                child = None
             else:
-                # All children are done: close this directory and return to its parent.
-                work += len(batch)
-                if batch:
-                    parts += (separator, _render_files(prefix, batch, now))
-                    batch = []
-                    separator = _BETWEEN_CHILDREN
-                # A directory without visible children has no "nodes" array to close.
-                if separator is _BETWEEN_CHILDREN:
-                    parts.append(b"]")
-                parts.append(render_directory_end(directory.node))
-                if not ancestors:
-                    return
-                prefix, directory, names = ancestors.pop()
-                separator = _BETWEEN_CHILDREN
+                child = replaced[name] if name in replaced else children[name]
+            if type(child) is Node:
+                value = child.value or b""
+                batch += (name, value, child.expires, child.modified, child.created)
+                work += (key_bytes + len(name) + len(value)) // _BYTES_PER_FILE
+            elif child is None:
+                work += 1
+            else:
+                subdirectory = name
+                break
+            if work >= _FILES_PER_SLICE:
+                break
+        if batch:
+            self.has_ttl |= any(batch[2::_FIELDS_PER_FILE])
+            self._begin_child(current)
+            self._parts.append(_render_batch(current.key, batch, self.now))
+        return work, subdirectory
 
-    def _child_names(self, directory: Directory) -> Generator[None, None, Iterator[bytes]]:
-        """Returns the names in listing order. It yields between the runs of a large sort."""
-        children = directory.children
-        if not self.ordered:
-            return iter(children)
-        if len(children) <= _NAMES_PER_SORT:
-            return iter(sorted(children))
-        names = list(children)
-        runs = []
-        for start in range(0, len(names), _NAMES_PER_SORT):
-            runs.append(sorted(names[start : start + _NAMES_PER_SORT]))
-            yield
-        return merge(*runs)
+    def _begin_child(self, parent: _OpenDirectory) -> None:
+        self._parts.append(parent.separator)
+        parent.separator = _BETWEEN_CHILDREN
+
+    def _begin_directory(self, name: bytes, key: bytes, viewed: ViewedDirectory) -> None:
+        names = viewed.names()
+        size = len(key) + len(names) * _NAME_REFERENCE_BYTES
+        node = viewed.node
+        if self._ordered and len(names) > _NAMES_PER_SORT:
+            self._open.append(_OpenDirectory(name, key, node, size, iter(()), names))
+        else:
+            if self._ordered:
+                names.sort()
+            self._open.append(_OpenDirectory(name, key, node, size, iter(names), []))
+        self.position_bytes += size
+        self.has_ttl |= bool(node.expires)
+        self._parts.append(render_directory_start(key, node, self.now))
+
+    def _end_directory(self) -> None:
+        directory = self._open.pop()
+        self.position_bytes -= directory.held_bytes
+        # A directory without visible children has no "nodes" array to close.
+        if directory.separator is _BETWEEN_CHILDREN:
+            self._parts.append(b"]")
+        self._parts.append(render_directory_end(directory.node))
+        if not self._open:
+            self._parts.append(b"}\n")
 
 
-def _render_files(prefix: bytes, batch: list[Any], now: int) -> bytes:
+def _render_batch(prefix: bytes, batch: list[Any], now: int) -> bytes:
     """Renders a batch of files in one directory as `render_node` would, separated by commas."""
     step = _FIELDS_PER_FILE
     batch[0::step] = escape_all(batch[0::step])

@@ -33,6 +33,7 @@ class Store(Keyspace):
         self.history = EventHistory()
         self.watch_requests = 0
         self._hub = WatcherHub()
+        self.backlog = self._hub.backlog
         self.account_observers: list[Callable[[], None]] = []
         """These are called after each change of users or roles, or of whether auth is enabled."""
 
@@ -75,10 +76,6 @@ class Store(Keyspace):
         """Returns the body of /v2/stats/store."""
         self.stats.watchers = self._hub.count
         return self.stats.to_json()
-
-    def pin_reads(self) -> None:
-        """Protects the listings that were read so far from later writes."""
-        self._tree.freeze()
 
     def peek(self, path: bytes) -> Node | Directory | None:
         """Returns the node at `path`, or None, without counting a get.
@@ -149,9 +146,9 @@ class Store(Keyspace):
 
         With `stream` all matching events are delivered. An event from the history is delivered
         before this method returns, and is the only one even with `stream`. Later events are
-        delivered from within the write that causes them. `on_gap` is called if a snapshot replaces
-        the content and its history does not reach back far enough. Raises 401 if `since` is older
-        than the history.
+        delivered as `backlog` decides. `on_gap` is called if the watcher has to miss events: if a
+        snapshot's history does not reach back far enough, or if the backlog drops them. Raises 401
+        if `since` is older than the history.
         """
         self.watch_requests += 1
         index = self.index
@@ -193,6 +190,8 @@ class Store(Keyspace):
         """
         old_index = self.index
         self.index = content.index
+        for view in list(self._tree.views):
+            view.detach()
         self._tree = Tree(content.root, content.tree_bytes)
         self._ttl = content.ttl
         self._sweeper = DirectorySweeper(self._tree, self._ttl)

@@ -6,7 +6,7 @@ Python's recursion limit.
 """
 
 from collections.abc import Iterator, Sequence
-from typing import Any, Final
+from typing import Any, Final, Protocol
 
 import msgspec
 
@@ -31,12 +31,13 @@ class Directory(msgspec.Struct, gc=False):
     """Holds its own node and its children by name, in insertion order.
 
     `epoch` is the tree's epoch when this object was created. It may be modified in place only while
-    that is still the current epoch.
+    that is still the current epoch. `version` belongs to `Tree.version_of`.
     """
 
     node: Node
     children: dict[bytes, Node | Directory]
     epoch: int
+    version: object = None
 
 
 def split(path: bytes) -> list[bytes]:
@@ -130,6 +131,14 @@ def walk(top: Node | Directory | None, path: bytes) -> Iterator[tuple[bytes, Nod
             yield path, child.node if isinstance(child, Directory) else child
 
 
+class View(Protocol):
+    """Is told about each write before it happens. view.py implements it."""
+
+    def preserve(self, names: Sequence[bytes], *, is_ttl_change: bool) -> None: ...
+
+    def detach(self) -> None: ...
+
+
 class Tree:
     """Holds the root and implements copy-on-write.
 
@@ -137,13 +146,14 @@ class Tree:
     through it, so the frozen content never changes. Reads never copy.
 
     `size` is `size_of(root)` plus the nodes that DirectorySweeper has not released yet. A caller
-    that modifies the result of `writable_directory` must update it.
+    that modifies the result of a `writable_` method must update it.
     """
 
     def __init__(self, root: Directory, size: int | None = None) -> None:
         self.epoch = root.epoch
         self.size = size_of(root) if size is None else size
         self.root = root
+        self.views: dict[View, None] = {}
         self._last_path = b""
         self._last_found: Directory | None = None
         """The last result of `find_unshared`. Whatever may remove or share it resets it."""
@@ -154,20 +164,58 @@ class Tree:
         self._last_found = None
         return self.root
 
+    def add_view(self, view: View) -> None:
+        self.views[view] = None
+        self._last_found = None
+
+    def remove_view(self, view: View) -> None:
+        self.views.pop(view, None)
+
+    def version_of(self, directory: Directory) -> object:
+        """Returns an object that stays the same until the next write at or below `directory`."""
+        if directory.version is None:
+            directory.version = object()
+            self._last_found = None
+        return directory.version
+
     def find_unshared(self, path: bytes) -> Directory | None:
-        """Returns the directory at `path` if its files may be replaced without copying it."""
+        """Returns the directory at `path` if its files may be replaced without further steps."""
         if self._last_found is None or path != self._last_path:
-            found = find(self.root, path)
+            if self.views:
+                return None
+            found: Node | Directory | None = self.root
+            for name in path[1:].split(b"/"):
+                if type(found) is not Directory:
+                    return None
+                found.version = None
+                found = found.children.get(name)
             if type(found) is not Directory or found.epoch != self.epoch:
                 return None
+            found.version = None
             self._last_path = path
             self._last_found = found
         return self._last_found
+
+    def writable_parent(self, names: Sequence[bytes], index: int) -> Directory:
+        """Returns the directory in which the entry at `names` may be set or removed."""
+        if self.views:
+            self._preserve(names, is_ttl_change=False)
+        return self.writable_directory(names[:-1], index)
+
+    def replace_directory_node(self, names: Sequence[bytes], node: Node) -> None:
+        """Gives the existing directory at `names` a new node."""
+        self._preserve(names, is_ttl_change=True)
+        self.writable_directory(names, node.modified).node = node
+
+    def _preserve(self, names: Sequence[bytes], *, is_ttl_change: bool) -> None:
+        for view in list(self.views):
+            view.preserve(names, is_ttl_change=is_ttl_change)
 
     def writable_directory(self, names: Sequence[bytes], index: int) -> Directory:
         """Returns the directory at `names`, copied if necessary so that it may be modified.
 
         Missing directories are created with `index`. The path must not lead through a file.
+        Views are not told, so only a tree that is being built may be changed through this alone.
         """
         self._last_found = None
         epoch = self.epoch
@@ -175,6 +223,7 @@ class Tree:
         if directory.epoch != epoch:
             directory = self.root = _copy(directory, epoch)
         for name in names:
+            directory.version = None
             child = directory.children.get(name)
             if child is None:
                 child = Directory(Node(None, index, index, 0), {}, epoch)
@@ -186,6 +235,7 @@ class Tree:
                 child = _copy(child, epoch)
                 directory.children[name] = child
             directory = child
+        directory.version = None
         return directory
 
 

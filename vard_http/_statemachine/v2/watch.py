@@ -2,15 +2,16 @@
 
 from bisect import bisect_left, insort
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 
 import msgspec
 
+from vard_http._statemachine.v2.backlog import EventBacklog
 from vard_http._statemachine.v2.event import Event
 from vard_http._statemachine.v2.tree import Directory, locate, split
 
-Deliver = Callable[[Event], bool]
-"""Receives an event. It returns False if the watcher cannot take more and must be dropped."""
+Deliver = Callable[[Sequence[Event]], bool]
+"""Receives one or more events. It returns False if the watcher must be dropped."""
 
 GapCallback = Callable[[], None]
 """The hub calls this when it drops a watcher that may have missed events."""
@@ -55,6 +56,7 @@ class WatcherHub:
         self._path_lengths: Counter[int] = Counter()
         """Counts the watched paths of each length, so `notify` can skip most prefixes."""
         self.count = 0
+        self.backlog = EventBacklog(self._list_watchers_at, self._deliver_batch, self._drop)
         self.on_error: Callable[[Exception], None] = lambda _: None
 
     def list_watchers(self) -> list[Watcher]:
@@ -94,7 +96,7 @@ class WatcherHub:
         deliver = watcher.deliver
         watcher.deliver = None
         if deliver is not None:
-            self._deliver(deliver, event)
+            self._deliver(deliver, (event,))
 
     def notify(self, event: Event) -> None:
         """Notifies the watchers of the event's path and the recursive watchers of its ancestors.
@@ -135,14 +137,22 @@ class WatcherHub:
 
     def drop_watchers_with_gap(self, before: int) -> None:
         """Drops the watchers that may have missed an event before the index `before`."""
+        self.backlog.deliver_all()
         for watcher in self.list_watchers():
-            on_gap = watcher.on_gap
-            if watcher.since < before and on_gap is not None:
-                self.remove(watcher)
-                try:
-                    on_gap()
-                except Exception as error:
-                    self.on_error(error)
+            if watcher.since < before:
+                self._drop(watcher)
+
+    def _drop(self, watcher: Watcher) -> None:
+        on_gap = watcher.on_gap
+        if on_gap is not None:  # It is None if an earlier callback has just cancelled the watcher.
+            self.remove(watcher)
+            try:
+                on_gap()
+            except Exception as error:
+                self.on_error(error)
+
+    def _list_watchers_at(self, path: bytes) -> list[Watcher]:
+        return list(self._watchers.get(path, ()))
 
     def _paths_below(self, directory: bytes) -> list[bytes]:
         paths = self._sorted_paths
@@ -150,24 +160,28 @@ class WatcherHub:
         return paths[bisect_left(paths, directory + b"/") : bisect_left(paths, directory + b"0")]
 
     def _notify_at(self, path: bytes, event: Event, *, deleted: bool) -> None:
-        at_path = self._watchers.get(path)
-        if at_path is None:
-            return
-        matches_all = deleted or path == event.path
-        index = event.index
-        for watcher in list(at_path):
-            deliver = watcher.deliver  # None if an earlier callback has just cancelled it
-            if index < watcher.since or deliver is None or not (matches_all or watcher.recursive):
-                continue
-            if not watcher.stream:
-                self.remove(watcher)
-                self._deliver(deliver, event)
-            elif not self._deliver(deliver, event):
-                watcher.cancel()
+        if path in self._watchers:
+            self.backlog.add(path, event, is_exact=deleted or path == event.path)
 
-    def _deliver(self, deliver: Deliver, event: Event) -> bool:
+    def _deliver_batch(
+        self, watcher: Watcher, all_events: Sequence[Event], exact_events: Sequence[Event]
+    ) -> None:
+        """Passes a watcher its part of a batch. One that is not recursive gets `exact_events`."""
+        events = all_events if watcher.recursive else exact_events
+        if events and events[0].index < watcher.since:
+            events = [event for event in events if event.index >= watcher.since]
+        deliver = watcher.deliver  # It is None if the watcher was cancelled meanwhile.
+        if not events or deliver is None:
+            return
+        if not watcher.stream:
+            self.remove(watcher)
+            self._deliver(deliver, events if len(events) == 1 else events[:1])
+        elif not self._deliver(deliver, events):
+            watcher.cancel()
+
+    def _deliver(self, deliver: Deliver, events: Sequence[Event]) -> bool:
         try:
-            return deliver(event)
+            return deliver(events)
         except Exception as error:
             self.on_error(error)
             return False

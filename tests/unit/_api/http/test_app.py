@@ -190,10 +190,12 @@ async def test_a_stream_drops_the_watcher_of_a_client_that_does_not_read(kind, a
         written = 0
         while events.backlog < MAX_BACKLOG_EVENTS:
             store.set(b"/1/k", b"v" * 20_000, now=1)
+            store.backlog.deliver_all()
             written += 1
         assert store.watchers == 1
         assert memory.used_bytes > MAX_BACKLOG_EVENTS * 20_000
         store.set(b"/1/k", b"v", now=1)
+        store.backlog.deliver_all()
         assert store.watchers == 0
         assert len((await stream.read()).splitlines()) == written
         await until(lambda: memory.used_bytes == 0)

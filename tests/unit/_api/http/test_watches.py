@@ -1,5 +1,7 @@
 """Tests how v2 watches are written to a connection, and how they end (v2 contract 10)."""
 
+import asyncio
+
 import orjson
 import pytest
 from structlog.testing import capture_logs
@@ -185,8 +187,10 @@ async def test_the_stream_of_a_client_that_does_not_read_ends_without_a_gap(
     store = service.v2_api.store
     for number in range(3 * MAX_BACKLOG_EVENTS):
         store.set(b"/1/k", b"%d" % number, now=0)
+        await asyncio.sleep(0)
     client.connection.resume_writing()
     store.set(b"/1/k", b"late", now=0)
+    await asyncio.sleep(0)
     sent = client.transport.take()
     assert values(sent) == [b"%d" % number for number in range(MAX_BACKLOG_EVENTS)]
     assert sent.endswith(b"\r\n0\r\n\r\n"), "the last chunk"
@@ -222,6 +226,7 @@ async def test_a_client_that_catches_up_in_time_misses_nothing(
         elif number % MAX_BACKLOG_EVENTS == 1:
             client.connection.pause_writing()
         store.set(b"/1/k", b"%d" % number, now=0)
+        await asyncio.sleep(0)
     assert values(client.transport.take()) == [
         b"%d" % number for number in range(3 * MAX_BACKLOG_EVENTS)
     ]

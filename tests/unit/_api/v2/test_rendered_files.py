@@ -32,4 +32,4 @@ def test_the_number_and_size_of_bodies_are_limited() -> None:
     for path, value in {**small, b"/1/large": b"v" * MAX_BODY_BYTES}.items():
         store.overwrite(path, value, None, 0)
         files.body_of(store.get(path, now=NOW))
-    assert list(files._reads) == [b"/1/%d" % MAX_FILES]
+    assert list(files._bodies) == [b"/1/%d" % MAX_FILES]

@@ -9,13 +9,8 @@ from tests.harness.in_process.v2_store import NOW, SECOND
 from vard_http._gocompat.encoding import escape
 from vard_http._statemachine.v2 import Directory, Listing, Node, Store
 from vard_http._statemachine.v2.event import render_node
-from vard_http._statemachine.v2.listing import (
-    _FIELDS_PER_FILE,
-    _FIELDS_PER_SLICE,
-    _NAMES_PER_SORT,
-)
-
-FILES_PER_BATCH = _FIELDS_PER_SLICE // _FIELDS_PER_FILE
+from vard_http._statemachine.v2.listing import _FILES_PER_SLICE as FILES_PER_BATCH
+from vard_http._statemachine.v2.listing import _NAMES_PER_SORT, ListingRenderer
 
 SPECIAL_STRINGS = [
     b"%d",
@@ -93,24 +88,6 @@ def test_directories_hidden_names_and_expiries_between_files() -> None:
     )
 
 
-def test_a_pinned_listing_is_unaffected_by_writes_between_slices() -> None:
-    store = Store()
-    for number in range(3 * FILES_PER_BATCH):
-        expires = NOW + SECOND if number % 3 == 0 else None
-        store.set(b"/1/d/%d/f%d" % (number % 7, number), b"v", expires=expires, now=NOW)
-    expected = store.get(b"/1/d", recursive=True, now=NOW).to_json()
-    listing = store.get(b"/1/d", recursive=True, now=NOW)
-    assert isinstance(listing, Listing)
-    store.pin_reads()
-    count = 0
-    body = bytearray()
-    for count, _ in enumerate(listing.render_in_slices(body), 1):
-        store.set(b"/1/d/%d/new" % count, b"", now=NOW)
-        store.delete(b"/1/d/%d/f%d" % (6, 6 + 7 * count), now=NOW)
-    assert count > 1
-    assert body == expected
-
-
 class Name(bytes):
     """Counts how often names are compared."""
 
@@ -133,7 +110,11 @@ def test_the_work_per_slice_of_a_sorted_listing_is_bounded() -> None:
     listing = store.get(b"/1/d", sorted=True, now=NOW)
     assert isinstance(listing, Listing)
     body = bytearray()
-    slices = [(Name.comparisons, len(body)) for _ in listing.render_in_slices(body)]
+    renderer = ListingRenderer(listing)
+    slices = []
+    while not renderer.is_complete:
+        body += renderer.render_slice()
+        slices.append((Name.comparisons, len(body)))
     compared, appended = (
         max(after - before for before, after in pairwise(column))
         for column in zip(*slices, strict=True)
