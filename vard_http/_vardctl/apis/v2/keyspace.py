@@ -2,7 +2,7 @@
 
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from dataclasses import replace
 from functools import partial
 from http import HTTPStatus
@@ -199,7 +199,9 @@ class V2Keyspace(Keyspace):
                 after_index=after_index,
                 forever=forever,
             )
-            yield from ([event] for event in events)
+            # The garbage collector might close it in the client's thread, which would deadlock.
+            with closing(events):
+                yield from ([event] for event in events)
 
     def _has_nothing_at(self, key: str) -> bool:
         try:

@@ -1,6 +1,6 @@
 """Adapts the client's v2 watcher, which does all the work, to the output and errors of etcdctl."""
 
-from collections.abc import Iterator
+from collections.abc import Generator
 from contextlib import suppress
 from http import HTTPStatus
 from typing import Final
@@ -36,7 +36,7 @@ _REPLAY_POLL_SECONDS: Final = 0.5
 
 def watch_events(
     session: Session, key: str, *, recursive: bool, after_index: int, forever: bool
-) -> Iterator[KeyEvent]:
+) -> Generator[KeyEvent]:
     """Yields each change after `after_index`, or from now on if that is 0. Raises ClientError."""
     client = session.cluster
     watcher = _CommandWatcher(session, key, recursive, after_index, forever)
