@@ -43,7 +43,17 @@ def vardctl(server, line):
 
 @pytest.mark.parametrize("directory", ["/shop", "/shop/"])
 @pytest.mark.parametrize(
-    "command", ["ls", "ls -r", "tree", "du", "dump", "find red --under", "watch -r --after-index 1"]
+    "command",
+    [
+        "ls",
+        "ls -r",
+        "tree",
+        "du",
+        "dump",
+        "history -r",
+        "find red --under",
+        "watch -r --after-index 1",
+    ],
 )
 def test_its_directory_can_be_read_under_either_name(server, command, directory):
     result = vardctl(server, f"-u shop:pw --v2 {command} {directory}")
@@ -57,6 +67,8 @@ def test_its_directory_can_be_read_under_either_name(server, command, directory)
         ("ls", "may not read /,"),
         ("tree /shopping", "may not read /shopping and all below it,"),
         ("dump /shopping", "may not read /shopping and all below it,"),
+        ("history /shopping/list", "may not read /shopping/list,"),
+        ("diff /shopping@1", "may not read /shopping and all below it,"),
         ("watch /shopping/list", "may not read /shopping/list,"),
         ("set '/other key' v", "may not write /other key,"),
         ("rm -r /shop", "may not write /shop and all below it,"),
