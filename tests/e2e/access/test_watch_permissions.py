@@ -2,7 +2,7 @@
 
 import http.client
 import json
-from contextlib import closing, contextmanager
+from contextlib import ExitStack, closing, contextmanager
 
 import pytest
 
@@ -69,9 +69,9 @@ def request(address, method, target, body, authorization):
 
 
 @contextmanager
-def v2_long_poll(server, user, query=""):
+def v2_long_poll(server, user, query="", password=None):
     target = f"/v2/keys/app/?wait=true&recursive=true{query}"
-    basic = user and "Basic " + b64(f"{user}:{user}")
+    basic = user and "Basic " + b64(f"{user}:{password or user}")
     with request(server.address, "GET", target, None, basic) as response:
         yield lambda: b'"node"' in response.readline()
 
@@ -133,6 +133,37 @@ def test_enabling_either_api_ends_anonymous_watches(watch, enabled):
             with watch(server, "root") as root_has_event:
                 as_root(server, WATCHES[watch], "put /app/k v")
                 assert (has_event(), root_has_event()) == (False, True)
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("query", ["", "&stream=true"])
+@pytest.mark.parametrize(
+    ("enabled", "settings", "admitted"),
+    [
+        ("v2", {}, {"ann", "root"}),
+        ("v3", {}, {"root"}),
+        ("v3", {"v2_data": f"v3:{PREFIX}"}, {"ann", "root"}),
+    ],
+)
+def test_enabling_authentication_keeps_exactly_the_v2_watches_with_a_valid_login(
+    query, enabled, settings, admitted
+):
+    logins = [("ann", "ann"), ("root", "root"), ("ann", "wrong"), ("bob", "bob"), ("eve", "eve")]
+    # With this cost, the write comes while some passwords are still being checked.
+    with Server(bcrypt_cost=8, **settings) as server, ExitStack() as stack:
+        watches = {
+            login: stack.enter_context(v2_long_poll(server, login[0], query, login[1]))
+            for login in logins
+        }
+        add_accounts(server, enabled, f"{PREFIX if settings else ''}/app/*")
+        as_root(server, enabled, "user add bob:bob", "auth enable")
+        assert send(server, "PUT", "/v2/keys/app/k?value=v", user="root")[0] == 201
+        served = {login for login, has_event in watches.items() if has_event()}
+        assert served == {(user, user) for user in admitted}
+        if query:
+            as_root(server, enabled, "user passwd ann")
+            assert send(server, "PUT", "/v2/keys/app/k?value=w", user="root")[0] == 200
+            assert (watches["ann", "ann"](), watches["root", "root"]()) == (False, True)
 
 
 @pytest.mark.ci

@@ -7,6 +7,7 @@ from typing import Final, Protocol
 from vard_http._api.common.basic_auth import parse_basic_auth
 from vard_http._api.common.passwords import NO_HASH, PasswordChecker, as_v3_user
 from vard_http._api.common.request import Credentials
+from vard_http._api.v2.keys import Watch
 from vard_http._replica import await_callback
 from vard_http._statemachine.mvcc.auth.auth_store import AuthStore
 from vard_http._statemachine.mvcc.errors import StatusError
@@ -95,6 +96,22 @@ class KeysAuthorizer:
         else:
             is_allowed = self.guest_rights().allows(key, write=write)
             on_decision(Identity(b"", "", credentials.peer_names) if is_allowed else None)
+
+    def identify_watcher(
+        self, watch: Watch, credentials: Credentials, callback: Callable[[Hashable], None]
+    ) -> None:
+        """Checks the Authorization header of an open watch. Raises StoreError when overloaded.
+
+        `callback` receives the client as `watch_rights` takes it, or None for wrong credentials.
+        """
+
+        def identified(user: User | None) -> None:
+            callback(user and Identity(user.name, "", credentials.peer_names, user.password))
+
+        if self.needs_v3_root():
+            self._identify_v3_root(credentials, callback)
+        else:
+            self._check_password(credentials, identified)
 
     def guest_rights(self) -> V2Rights:
         """Returns what a client without credentials may do, if authorization is required."""

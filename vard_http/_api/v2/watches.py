@@ -1,8 +1,7 @@
 """Starts the long polls and streams of /v2/keys, and writes their events."""
 
-from collections.abc import Callable, Hashable, Sequence
+from collections.abc import Hashable, Sequence
 from dataclasses import dataclass, field
-from functools import partial
 from typing import Final
 
 from vard_http._api.common.request import Credentials, Response
@@ -58,9 +57,9 @@ def open_watch(
             return service.too_many_watchers()
         watcher.owner = stream
         stream.watcher = watcher
-        check = partial(_end_unless_allowed, watch, stream)
-        service.open_watches.add(client, check)
-        watcher.on_removed = partial(_forget, service, client, check, stream)
+        guard = _Guard(service, watch, stream, client)
+        guard.start()
+        watcher.on_removed = guard.forget
     stream.headers = service.success_headers(service.backend.store.index)
     return stream
 
@@ -69,20 +68,60 @@ def _is_allowed(watch: Watch, rights: WatchRights) -> bool:
     return rights.may_watch(watch.path.removeprefix(KEYS_PREFIX), recursive=watch.recursive)
 
 
-def _end_unless_allowed(watch: Watch, stream: EventStream, rights: WatchRights) -> None:
-    """Ends a watch without an event. Its client then asks again, and learns the cause."""
-    if not _is_allowed(watch, rights):
-        stream.cancel()
-        stream.end()
+@dataclass(slots=True, eq=False)
+class _Guard:
+    """Ends a watch without an event when its client may no longer read its keys.
 
+    The client then asks again, and learns the cause. But nobody has checked the password of a watch
+    that began without authentication. So a client that has sent credentials is first identified
+    anew, and its events are held back meanwhile.
+    """
 
-def _forget(
-    service: V2Service, client: Hashable, check: Callable[[WatchRights], None], stream: EventStream
-) -> None:
-    stream.watcher = None  # The watcher refers back to the stream.
-    service.open_watches.remove(client, check)
-    if service.limits.watchers:
-        service.watch_shares.give_back(stream.credentials.address)
+    _service: V2Service
+    _watch: Watch
+    _stream: EventStream
+    _client: Hashable
+    """It is None while the client is being identified, and after the watcher's removal."""
+
+    def start(self) -> None:
+        self._service.open_watches.add(self._client, self._check)
+
+    def forget(self) -> None:
+        """Releases what the watcher has held."""
+        self._stream.watcher = None  # The watcher refers back to the stream.
+        self._stop()
+        if self._service.limits.watchers:
+            self._service.watch_shares.give_back(self._stream.credentials.address)
+
+    def _stop(self) -> None:
+        if self._client is not None:
+            self._service.open_watches.remove(self._client, self._check)
+            self._client = None
+
+    def _check(self, rights: WatchRights) -> None:
+        if _is_allowed(self._watch, rights):
+            return
+        credentials = self._stream.credentials
+        if not credentials.authorization:
+            self._stream.deny()
+            return
+        self._stop()
+        self._stream.hold()
+        try:
+            self._service.authorizer.identify_watcher(self._watch, credentials, self._decide)
+        except StoreError:  # Too many password checks are queued.
+            self._stream.deny()
+
+    def _decide(self, client: Hashable) -> None:
+        if client is None or not _is_allowed(
+            self._watch, self._service.open_watches.rights_of(client)
+        ):
+            self._stream.deny()
+            return
+        if self._stream.watcher is not None:  # A long poll may have its event already.
+            self._client = client
+            self.start()
+        self._stream.release()
 
 
 @dataclass(slots=True, eq=False)
@@ -104,12 +143,31 @@ class EventStream:
     """Counts the events that were written since the client stopped keeping up."""
     _writer: BodyWriter | None = None
     _early: list[Sequence[Event] | None] = field(default_factory=list)
-    """Holds the batches that are delivered before `begin`. None stands for the end."""
+    """Has the batches that come before `begin`, or during a `hold`. None stands for the end."""
+    _is_held: bool = False
 
     def begin(self, writer: BodyWriter) -> None:
         """Starts writing events. Call it after the response's headers have been sent."""
         self._writer = writer
-        while self._early:
+        self._write_early()
+
+    def hold(self) -> None:
+        """Writes no events until `release` or `deny`."""
+        self._is_held = True
+
+    def release(self) -> None:
+        self._is_held = False
+        self._write_early()
+
+    def deny(self) -> None:
+        """Ends the watch, and drops the events that have not been written."""
+        self._early.clear()
+        self._is_held = False
+        self.cancel()
+        self.end()
+
+    def _write_early(self) -> None:
+        while self._early and self._writer is not None and not self._is_held:
             events = self._early.pop(0)
             if events is None:
                 self.end()
@@ -120,7 +178,7 @@ class EventStream:
     def deliver(self, events: Sequence[Event]) -> bool:
         """Writes a batch of events at once. Returns False if the store should drop the watcher."""
         writer = self._writer
-        if writer is None:
+        if writer is None or self._is_held:
             has_room = sum(len(each or ()) for each in self._early) < MAX_BACKLOG_EVENTS
             self._early.append(events if has_room else None)
             return has_room
@@ -140,13 +198,15 @@ class EventStream:
 
     def end(self) -> None:
         """Ends the response without a further event."""
-        if self._writer is None:
+        if self._writer is None or self._is_held:
             self._early.append(None)
         else:
             self._writer.end()
 
     def cancel(self) -> None:
         """Unregisters the watcher, unless the store has dropped it already."""
+        if self._is_held:
+            self._writer = None  # The response is over before the decision.
         if self.watcher is not None:
             self.watcher.cancel()
 

@@ -9,7 +9,7 @@ it admits only the root of that store.
 
 import asyncio
 from base64 import b64decode
-from collections.abc import Hashable, Mapping, Sequence
+from collections.abc import Callable, Hashable, Mapping, Sequence
 from contextlib import suppress
 from copy import copy
 from functools import partial
@@ -176,6 +176,22 @@ class UpstreamAuthorizer(KeysAuthorizer):
             self._cache.pop(digest, None)
             raise
         return identity and identity._replace(password_hash=password_hash)
+
+    def identify_watcher(
+        self, watch: Watch, credentials: Credentials, callback: Callable[[Hashable], None]
+    ) -> None:
+        """Also checks the permission, because a gateway's `watch_rights` does not know it."""
+
+        async def work() -> None:
+            client: Hashable = None
+            with suppress(ClientError, StoreError):
+                if identity := await self.identify(credentials):
+                    allowed = self._keys.restricted_to(identity.rights or ALL_V3_KEYS)
+                    allowed.check_access(watch.path, recursive=watch.recursive)
+                    client = self.watching_client(identity, credentials)
+            callback(client)
+
+        self._keys.spawn(work())
 
     def watching_client(self, identity: UpstreamIdentity, credentials: Credentials) -> Hashable:
         """Returns what `watch_rights` or `recheck_watches` needs to know of a watch's client."""
