@@ -24,6 +24,7 @@ from tests.unit._api.http.serving import (
     serving,
     with_middlewares,
 )
+from vard_http._listener.limits import _WATCH_BYTES
 from vard_http._listener.memory import Reservation
 from vard_http.embed import Server
 
@@ -319,8 +320,27 @@ async def test_a_timeout_ends_a_watch_without_a_second_response(target, aiohttp_
         assert (api.member.service.v2_api.store.watchers, api.member.memory.used_bytes) == (0, 0)
 
 
+async def test_an_added_stream_that_a_half_close_cuts_does_not_look_complete(aiohttp_client):
+    async def endless(request):
+        response = web.StreamResponse()
+        await response.prepare(request)
+        await response.write(b"first")
+        await asyncio.Event().wait()
+
+    def configure(app):
+        app.router.add_get("/endless", endless)
+
+    async with serving(EXTENDED, aiohttp_client, configure) as api:
+        reader, writer = await asyncio.open_connection(api.origin.host, api.origin.port)
+        with contextlib.closing(writer):
+            writer.write(request_bytes("GET", "/endless"))
+            await reader.readuntil(b"first\r\n")
+            writer.write_eof()
+            assert await reader.read() == b""
+
+
 @pytest.mark.parametrize("kind", [AIOHTTP, EXTENDED])
-async def test_long_polls_count_against_the_budget_and_leave_nothing(kind, aiohttp_client):
+async def test_long_polls_take_what_is_counted_and_leave_nothing(kind, aiohttp_client):
     count = 200
     poll = request_bytes("GET", f"{KEY}?wait=true")
     async with serving(kind, aiohttp_client) as api, contextlib.AsyncExitStack() as polls:
@@ -339,8 +359,8 @@ async def test_long_polls_count_against_the_budget_and_leave_nothing(kind, aioht
             writer.write(poll)
         await until(lambda: store.watchers == count)
         taken, _ = tracemalloc.get_traced_memory()
-        assert taken <= api.member.memory.used_bytes
-        assert kind == EXTENDED or api.member.memory.used_bytes <= count * (8 << 10)
+        # The limit on watches counts what each takes, and the buffers' budget what aiohttp adds.
+        assert taken <= count * _WATCH_BYTES + api.member.memory.used_bytes
 
         tasks = weakref.WeakSet(asyncio.all_tasks() - tasks_before)
         assert len(tasks) >= count

@@ -43,7 +43,7 @@ async def test_nothing_constructs_the_objects_of_a_usual_request(spy, aiohttp_cl
 
     async def handler(request):
         response = await app.handle_keys(request)
-        types.append((type(request), type(response)))
+        types.append((type(request).__base__, type(response)))
         return response
 
     spy(handler)

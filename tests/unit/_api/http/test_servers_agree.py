@@ -23,7 +23,7 @@ SITE = "http://a.example:80"
 METHODS = ("PUT", "GET", "HEAD", "POST", "OPTIONS", "PATCH", "DELETE")
 TARGETS = (
     *("/v2/keys/a", "/v2/keys/b?ttl=x", "/v2/keys/dir/c%20d", "/v2/keys/a%2Fb", "/v2%2Fkeys/e"),
-    *("/v2/keys/a?quorum=true", "/v2/keys/dir?recursive=true", "/v2/keys/a?prevValue=other"),
+    *("/v2/keys/a?quorum=true", "/v2/keys/dir?recursive=true", "/v2/keys/past?prevValue=no"),
     *("/v2/keys/past?wait=true&waitIndex=1", "/v2/keys/past?wait=true&waitIndex=1&stream=true"),
     *("/v2/keys//a?x=1", "/v2/keys/%zz", "/v2/auth/enable/x", "/v2/auth/roles/none"),
     *("/v3/kv/range", "/v3/none", "/v3", "/version", "/health", "/ui/none", "/", "/none"),

@@ -7,7 +7,7 @@ from aiohttp import web
 
 from vard_http._api.aiohttp_app.body_writer import StreamedBody
 from vard_http._api.aiohttp_app.exchange import EXCHANGE, Exchange
-from vard_http._api.aiohttp_app.internals import source_of
+from vard_http._api.aiohttp_app.internals import LazyResponse, source_of
 from vard_http._api.aiohttp_app.listener.request_view import RequestView
 from vard_http._api.aiohttp_app.listener.stream_writer import ListenerStream
 from vard_http._api.common.request import Request, Response
@@ -43,9 +43,13 @@ class ListenerExchange(Exchange, eq=False):
         stream = ListenerStream(self, is_head_request=self.head.method == b"HEAD")
         self.view = RequestView(request, self.body, stream, limit)
         self.view.construct(self.head, self.client, self.task, {EXCHANGE: self})
-        if limit:
-            # Middlewares keep the body, which the listener counts only once, for its log entry.
-            self.hold(VIEW_BYTES + (len(self.body) if isinstance(self.body, bytes) else 0))
+
+    def hold_view(self, view: RequestView) -> None:
+        """Counts what a waiting request keeps for aiohttp.
+
+        That includes the body, which the listener counts only once, for its log entry.
+        """
+        self.hold(VIEW_BYTES + (len(view.body) if isinstance(view.body, bytes) else 0))
 
     def close(self) -> None:
         """Releases what the request has held, and breaks its reference cycles."""
@@ -74,6 +78,9 @@ class ListenerExchange(Exchange, eq=False):
         if self.has_begun and not response.prepared:
             self.abort()  # Another response has begun, which this one cannot replace.
             return
+        if type(response) is LazyResponse and not request.app.on_response_prepare:
+            self.send_whole(source_of(response))  # No middleware has changed it.
+            return
         cast(ListenerStream, request.writer).describe(response, source_of(response))
         await response.prepare(request)
         await response.write_eof()
@@ -83,8 +90,9 @@ class ListenerExchange(Exchange, eq=False):
     ) -> tuple[web.StreamResponse, StreamedBody]:
         if is_finite(source) and not self.has_ended:
             self.client.on_disconnect = None
+        if self.view is not None:
+            self.view.stream.source = source
         if self.rules is not None:
-            cast(ListenerStream, request.writer).source = source
             return await super().begin(request, source)
         self.send_head(source)  # Fast path: no signal handler could change the headers.
         return self.response(source), self
@@ -110,6 +118,9 @@ class ListenerExchange(Exchange, eq=False):
         """Cancels the handler. The listener calls this, and ends the response itself."""
         if not self.has_ended:
             self.has_ended = True
+            if self.has_begun and self.view is not None and self.view.stream.source is None:
+                # After a half-close the listener ends a watch, but a program's body would be cut.
+                self.client.abort()
             if self.task is not None:
                 self.task.cancel()
 

@@ -59,6 +59,8 @@ class ApplicationHandler(ClientHandler):
         task = self._create_task(self._run(exchange), context=context, eager_start=True)
         if not task.done():
             self._tasks.add(task)
+            if exchange.view is not None:
+                exchange.hold_view(exchange.view)
 
     def reject(
         self, head: Head, response: Response, body: bytes | BrokenBody, writer: ResponseWriter

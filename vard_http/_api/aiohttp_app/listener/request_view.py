@@ -27,20 +27,20 @@ class RequestView:
         """The request, or the clone of it, that the exchange's destination was found for."""
         self.body = body if limit else b""
         self.limit = limit
-        self._stream = stream
+        self.stream = stream
         self._wants_more: asyncio.Event | None = None
         self._feeder: asyncio.Task[None] | None = None
 
     def construct(
         self, head: Head, client: ResponseWriter, task: Any, state: dict[Any, Any]
     ) -> None:
-        protocol: Any = ProtocolStandIn(self._stream, self._resume)
+        protocol: Any = ProtocolStandIn(self.stream, self._resume)
         web.Request.__init__(
             self.routed_request,
             _message_of(head, is_http1=isinstance(client, Http1Connection)),
             self._payload(protocol),
             protocol,
-            self._stream,
+            self.stream,
             task,
             asyncio.get_running_loop(),
             client_max_size=self.limit,
