@@ -84,6 +84,15 @@ class V3Call:
         """Returns whether any state since the request has forbidden it to its user."""
         return any(self._authorizations(stale=True))
 
+    @property
+    def has_outlived_password(self):
+        """Returns whether the user of the token has got a new password since the request."""
+        states = [step.state.accounts.users for step in self._interval.steps(stale=True)]
+        return any(
+            len({users[name].password_hash for users in states if name in users}) > 1
+            for name in self._users
+        )
+
     def _record_use_of_token(self):
         if self._token_used_at and self._kind in v3.KV_KINDS and "" not in self._users:
             known = self._known_tokens

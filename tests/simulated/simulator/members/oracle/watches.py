@@ -85,7 +85,9 @@ class WatchStream:
             require(response.canceled, "watch_complete", f"nobody waits for {response}")
             self._compacted_ids.discard(response.watch_id)
         elif response.canceled and response.cancel_reason.endswith("permission denied"):
-            require(watcher.call.has_lacked_permission, "permissions_hold", response)
+            call = watcher.call
+            is_justified = call.has_lacked_permission or call.has_outlived_password
+            require(is_justified, "permissions_hold", response)
             self._order.world.count("watch ended without permission")
             del self.watchers[response.watch_id]
         elif response.canceled:
