@@ -2,14 +2,26 @@
 
 A deleted v3 key stays in the index until its deletion has been compacted and swept, and for longer
 if the key history keeps it. So a new key must fit twice: beside the live keys, and under a higher
-limit beside the live and the deleted ones.
+limit beside the live and the deleted ones. `write_limits` has the levels.
 """
 
+import math
 from typing import Final
 from weakref import WeakKeyDictionary
 
 from vard_http._gocompat.encoding import KEYS_PREFIX
 from vard_http._replica.settings import ReplicaSettings
+from vard_http._replica.write_limits import (
+    AT_FAULT_LEVEL,
+    HELD_APPLY_LEVEL,
+    HELD_LEVEL,
+    HELD_LOCK_LEVEL,
+    MIN_DELETED_SHARE,
+    RESERVE_LEVEL,
+    Verdict,
+    judge_write,
+    room_beside_deleted,
+)
 from vard_http._statemachine import Machine, ServerMachine
 from vard_http._statemachine.mvcc.keys.revisions import Revisions
 from vard_http._statemachine.mvcc.log.apply import V3Applier
@@ -32,25 +44,6 @@ log = Logger("quota")
 NO_MEMORY: Final = (
     b"etcdserver: the memory for keys is full: delete keys, or raise the memory limit"
 )
-
-_UPDATE_LEVEL: Final = 1.1
-"""Existing v2 keys may grow, and leases be granted, until this share of the memory is taken."""
-
-HELD_LEVEL: Final = 1.125
-"""New keys need the live and the deleted keys to take less than this share of their memory.
-
-It is a little above the level at which --quota-mode=recover compacts a deletion of all keys, so
-that only a client which outruns that compaction has to wait.
-"""
-
-HELD_LOCK_LEVEL: Final = 1.15
-"""Leases and locks need not wait behind a client whose new keys have reached HELD_LEVEL."""
-
-_APPLY_LEVEL: Final = 1.16
-"""It is above the levels at which writes stop, so a member that keeps up rarely reaches it."""
-
-_MIN_DELETED_SHARE: Final = 0.05
-"""Less than this share in deleted keys stops no write, as freeing them would make little room."""
 
 _AMPLE_BYTES: Final = 512 << 20
 """Applying entries cannot add this much to the keys between two calls of `record_peak`."""
@@ -177,7 +170,7 @@ class KeyMemory:
         capacity = self.limit.for_keys()
         level = self.used_bytes / capacity
         deleted = self.deleted_bytes / capacity
-        if self.is_enforced and not self._compacts and deleted >= _MIN_DELETED_SHARE:
+        if self.is_enforced and not self._compacts and deleted >= MIN_DELETED_SHARE:
             return max(level, (level + deleted) / HELD_LEVEL)
         return level
 
@@ -186,9 +179,7 @@ class KeyMemory:
         return self._room_beside(self.deleted_bytes, level)
 
     def _room_beside(self, deleted_bytes: int, level: float) -> int:
-        capacity = self.limit.for_keys()
-        room = round(level * capacity) - self.used_bytes - deleted_bytes
-        return max(0, room, round(_MIN_DELETED_SHARE * capacity) - deleted_bytes)
+        return room_beside_deleted(self.limit.for_keys(), self.used_bytes, deleted_bytes, level)
 
     def has_room_for(self, size: int) -> bool:
         """Returns whether many writes may create keys with this much memory before a compaction."""
@@ -228,17 +219,23 @@ class KeyMemory:
             return False
         # Data that exceeded the limit from the start is no reason to wait until it has grown.
         peak_level = self._peak_bytes / self.limit.for_keys()
-        if self.room_beside_deleted(max(_APPLY_LEVEL, peak_level + _MIN_DELETED_SHARE)):
+        if self.room_beside_deleted(max(HELD_APPLY_LEVEL, peak_level + MIN_DELETED_SHARE)):
             return False
         waiting = index_bytes(obsolete.deletion_count, obsolete.deletion_bytes, leases=0)
         allowed = self.limit.for_deleted_keys(self.used_bytes, waiting)
         return bool(is_sweeping) or obsolete.protected_memory_bytes > allowed
 
-    def is_blocked_by_deleted(self, level: float = HELD_LEVEL) -> bool:
-        """Returns whether a write that creates keys is stopped, which asks for a compaction."""
-        is_blocked = not self.room_beside_deleted(level)
-        self._has_refused |= is_blocked
-        return is_blocked
+    def fits(self, live_level: float = math.inf, held_level: float = HELD_LEVEL) -> bool:
+        """Returns whether a write fits. One that deleted keys stop asks for a compaction."""
+        verdict = judge_write(
+            self.limit.for_keys(),
+            self.used_bytes,
+            live_level=live_level,
+            deleted=self.deleted_bytes,
+            held_level=held_level,
+        )
+        self._has_refused |= verdict is Verdict.NEEDS_COMPACTION
+        return verdict is Verdict.FITS
 
     def blocking_bytes(self) -> int:
         """Returns the memory of the deleted keys to compact for the writes that they have stopped.
@@ -255,8 +252,7 @@ class KeyMemory:
 
     @property
     def admits_updates(self) -> bool:
-        is_full = self.used_bytes >= _UPDATE_LEVEL * self.limit.for_keys()
-        return not (is_full or self.is_blocked_by_deleted(HELD_LOCK_LEVEL))
+        return self.fits(RESERVE_LEVEL, HELD_LOCK_LEVEL)
 
     def admits(self, size: int) -> bool:
         """Returns whether a write of `size` bytes may create keys. Ask only if `is_enforced`."""
@@ -264,7 +260,7 @@ class KeyMemory:
             self._credit_bytes -= size
             return True
         room = min(self.limit.for_keys() - self.used_bytes, self.room_beside_deleted())
-        is_full = self.is_blocked_by_deleted() or room <= 0
+        is_full = not self.fits(AT_FAULT_LEVEL, HELD_LEVEL)
         if is_full != self._was_full:
             self._was_full = is_full
             self._log_change()

@@ -11,7 +11,15 @@ from typing import Final, NamedTuple
 
 from vard_http._api.common.accounting.prefixes import parent_of, prefix_of
 from vard_http._api.v3.backend.quota_recovery import policy
-from vard_http._api.v3.backend.quota_recovery.policy import RESERVE, SMALL_BYTES, Put, Usage
+from vard_http._api.v3.backend.quota_recovery.policy import SMALL_BYTES, Put, Usage
+from vard_http._replica.write_limits import (
+    AT_FAULT_LEVEL,
+    LOCK_LEVEL,
+    RESERVE,
+    RESERVE_LEVEL,
+    SUSPECT_LEVEL,
+    UPDATE_LEVEL,
+)
 
 MIN_SHARE: Final = RESERVE / 5
 """A prefix has to hold this share of the capacity to be at fault."""
@@ -47,13 +55,13 @@ class Fault(NamedTuple):
         is_writing = bool(prefixes & self.writing)
         if put.old_size:
             if put.new_size - put.old_size <= SMALL_BYTES:
-                return policy.UPDATE_LEVEL
-            return policy.AT_FAULT_LEVEL if is_writing else policy.RESERVE_LEVEL
+                return UPDATE_LEVEL
+            return AT_FAULT_LEVEL if is_writing else RESERVE_LEVEL
         if policy.is_lock(put.new_size, put.lease) and not prefixes & self.leasing:
-            return policy.LOCK_LEVEL
+            return LOCK_LEVEL
         if not prefixes & self.creating:
-            return policy.RESERVE_LEVEL
-        return policy.AT_FAULT_LEVEL if is_writing else policy.SUSPECT_LEVEL
+            return RESERVE_LEVEL
+        return AT_FAULT_LEVEL if is_writing else SUSPECT_LEVEL
 
 
 def find_fault(sample: Sequence[SampledKey], usage: Usage) -> Fault:

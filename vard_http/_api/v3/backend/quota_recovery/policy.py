@@ -1,4 +1,4 @@
-"""Decides which writes a full store rejects, and when it compacts.
+"""Decides when a full store compacts. `_replica/write_limits.py` decides which writes it rejects.
 
 Only live data can make a write fail, and only old revisions can cause a compaction. A *level* is
 the live data's share of a capacity, so the reserve begins at 1.
@@ -7,17 +7,7 @@ the live data's share of a capacity, so the reserve begins at 1.
 from enum import StrEnum
 from typing import Final, NamedTuple
 
-RESERVE: Final = 0.1
-"""This share of the capacity lies between two levels, and old values may always take it."""
-
-# Live data may grow up to these levels: in a prefix at fault, in one that may be, and in any other.
-AT_FAULT_LEVEL: Final = 1.0
-SUSPECT_LEVEL: Final = 1 + RESERVE / 2
-RESERVE_LEVEL: Final = 1 + RESERVE
-
-# Even small updates, and leases and locks, add up. These limits hold for them in every prefix.
-UPDATE_LEVEL: Final = 1 + 2 * RESERVE
-LOCK_LEVEL: Final = 1 + 3 * RESERVE
+from vard_http._replica.write_limits import RESERVE
 
 SMALL_BYTES: Final = 1024
 """A lock has at most this size, and an update of about the same size adds at most this much."""

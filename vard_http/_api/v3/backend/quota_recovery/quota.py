@@ -11,14 +11,24 @@ from vard_http._api.v3.backend.quota import DecisionCallback, SpaceQuota
 from vard_http._api.v3.backend.quota_recovery import measuring, policy
 from vard_http._api.v3.backend.quota_recovery.attribution import MIN_SHARE
 from vard_http._api.v3.backend.quota_recovery.monitor import ResourceMonitor
-from vard_http._api.v3.backend.quota_recovery.policy import RESERVE, SMALL_BYTES, Resource, Usage
+from vard_http._api.v3.backend.quota_recovery.policy import SMALL_BYTES, Resource, Usage
 from vard_http._api.v3.backend.quota_recovery.reclaiming import Reclaimer
 from vard_http._api.v3.backend.write_errors import status_of_failed_write
 from vard_http._protobuf.messages import LeaseGrantRequest
 from vard_http._protobuf.protobuf import Message
 from vard_http._replica import ReplicaError, ServerReplica
 from vard_http._replica.callbacks import run_callback
-from vard_http._replica.key_memory import HELD_LEVEL, HELD_LOCK_LEVEL
+from vard_http._replica.write_limits import (
+    AT_FAULT_LEVEL,
+    HELD_LEVEL,
+    HELD_LOCK_LEVEL,
+    LOCK_LEVEL,
+    RESERVE,
+    RESERVE_LEVEL,
+    UPDATE_LEVEL,
+    Verdict,
+    judge_write,
+)
 from vard_http._statemachine.mvcc import errors
 from vard_http._statemachine.mvcc.bulk_writes import BulkWrite, Fit
 from vard_http._statemachine.mvcc.errors import StatusError
@@ -163,7 +173,7 @@ class RecoveringQuota(SpaceQuota):
         new = [put for put in puts if not put.old_size]
         are_locks = all(policy.is_lock(put.new_size, put.lease) for put in new)
         adds = bool(new) or isinstance(request, LeaseGrantRequest)
-        return adds and memory.is_blocked_by_deleted(HELD_LOCK_LEVEL if are_locks else HELD_LEVEL)
+        return adds and not memory.fits(held_level=HELD_LOCK_LEVEL if are_locks else HELD_LEVEL)
 
     def _must_wait(self, request: Message) -> bool:
         """Returns whether backpressure applies. A write that has had its turn is in flight."""
@@ -175,20 +185,21 @@ class RecoveringQuota(SpaceQuota):
     def _exceeds(self, monitor: ResourceMonitor, request: Message) -> bool:
         """Returns whether a write would pass its level, or needs a new sample to tell."""
         usage = monitor.usage()
+        judge = partial(judge_write, usage.capacity, usage.live)
         if isinstance(request, LeaseGrantRequest):
-            return usage.level >= policy.LOCK_LEVEL
+            return judge(live_level=LOCK_LEVEL) is not Verdict.FITS
         growth_of = partial(measuring.growth_of, resource=monitor.resource)
         puts = list(filter(growth_of, measuring.puts_of(self._replica.mvcc.revisions, request)))
-        level = (usage.live + sum(map(growth_of, puts))) / usage.capacity
-        if not puts or level <= 1:
+        growth = sum(map(growth_of, puts))
+        if not puts or judge(growth=growth, live_level=AT_FAULT_LEVEL) is Verdict.FITS:
             return False
         max_level = min(map(monitor.fault.max_level, puts))
         if not monitor.is_current:
             monitor.start_sampling()
             # A sample of millions of keys takes seconds, for which a lock must not wait.
-            if max_level < policy.UPDATE_LEVEL:
+            if max_level < UPDATE_LEVEL:
                 return True
-        return level > max_level
+        return judge(growth=growth, live_level=max_level) is not Verdict.FITS
 
     async def _decide(self, request: Message, done: DecisionCallback) -> None:
         """Calls `done` for a write that the policy has not allowed at once."""
@@ -228,4 +239,4 @@ async def _assured_level(monitor: ResourceMonitor, prefix: bytes) -> float:
     overlaps = any(prefix.startswith(other) or other.startswith(prefix) for other in at_fault)
     # With more room below the capacity, these keys would become the ones that have filled it.
     would_fill = monitor.usage().level <= 1 - MIN_SHARE
-    return policy.AT_FAULT_LEVEL if overlaps or would_fill else policy.RESERVE_LEVEL
+    return AT_FAULT_LEVEL if overlaps or would_fill else RESERVE_LEVEL

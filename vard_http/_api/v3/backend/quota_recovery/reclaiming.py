@@ -13,14 +13,13 @@ from vard_http._api.v3.backend.proposals import Proposer
 from vard_http._api.v3.backend.quota_recovery.measuring import old_bytes_of, total_deleted
 from vard_http._api.v3.backend.quota_recovery.monitor import ResourceMonitor
 from vard_http._api.v3.backend.quota_recovery.policy import (
-    LOCK_LEVEL,
-    RESERVE,
     Resource,
     Usage,
     bytes_to_compact,
 )
 from vard_http._protobuf.messages import AlarmType, CompactionRequest
 from vard_http._replica import ReplicaError, ServerReplica, await_callback
+from vard_http._replica.write_limits import LOCK_LEVEL, RESERVE
 from vard_http._statemachine.mvcc.auth.auth_store import ROOT
 from vard_http._statemachine.mvcc.errors import StatusError
 from vard_http._statemachine.mvcc.store import MvccStore
