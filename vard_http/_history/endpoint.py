@@ -24,6 +24,7 @@ from vard_http._history.kubernetes import list_object_changes, render_revisions
 from vard_http._history.old_values import ValuesWithheld, is_restricted, require_shown
 from vard_http._history.queries import read_past
 from vard_http._history.request import (
+    MAX_POINT_IN_TIME_BYTES,
     HistoryQuery,
     HistoryUnavailable,
     key_range,
@@ -39,6 +40,9 @@ from vard_http._statemachine.v2 import StoreError
 from vard_http._undo.moments import States
 from vard_http._undo.plan import OldKey
 from vard_http._util.units import NANOSECONDS_PER_MILLISECOND
+
+_BUDGET_DIVISOR: Final = 4
+"""Past values may take this part of the clients' budget, as their JSON takes twice more."""
 
 _RANGE_PATH: Final = b"/v3/kv/range"
 _HEADERS: Final = ((b"Cache-Control", b"no-store"), CONTENT_JSON)
@@ -93,6 +97,7 @@ async def history(service: Service, request: Request) -> Response:
         return message_response(400, 'The body must be JSON: {"key": "IN BASE64", "api": 2 or 3}')
     now = service.replica.clock.time_ns() // NANOSECONDS_PER_MILLISECOND
     query.behind = 0 if query.now is None else query.now - now
+    query.max_bytes = min(MAX_POINT_IN_TIME_BYTES, service.memory.limit // _BUDGET_DIVISOR)
     if query.api == V2:
         if not service.v2:
             return not_found()

@@ -176,7 +176,7 @@ async def _all_v3_pages(replica: ServerReplica, query: HistoryQuery) -> Past:
     while start is not None:
         page = await _read_v3_page(replica, replace(query, start=start))
         size += sum(len(key) + len(old.value or b"") for key, old in page.keys.items())
-        if size + sum(map(len, page.expired_keys)) > MAX_POINT_IN_TIME_BYTES:
+        if size + sum(map(len, page.expired_keys)) > query.max_bytes:
             raise HistoryUnavailable(TOO_MUCH)
         pages.append(page)
         start = page.next_key
@@ -212,7 +212,7 @@ async def _v3_past_from_table(
         ):
             first_changes[change.key] = change
             size += len(change.key) + len(change.before or b"")
-        if size > MAX_POINT_IN_TIME_BYTES:
+        if size > query.max_bytes:
             raise HistoryUnavailable(TOO_MUCH)
 
     keys = {

@@ -100,6 +100,8 @@ class HistoryQuery(msgspec.Struct):
     """The client's clock, in milliseconds since 1970."""
     behind: int = 0
     """The member sets this to the milliseconds by which its clock is behind `now`."""
+    max_bytes: int = MAX_POINT_IN_TIME_BYTES
+    """The member sets this to the size of past keys and values that its memory has room for."""
 
     def omitted_prefix(self, key: bytes) -> bytes:
         """Returns a hidden key up to the underscore that hides it, or b"" for one to be listed."""

@@ -21,7 +21,6 @@ from msgspec.structs import replace
 from vard_http._api.common.scans import flush_history, read_when_storage_idle
 from vard_http._gocompat.encoding import KEYS_PREFIX
 from vard_http._history.request import (
-    MAX_POINT_IN_TIME_BYTES,
     TOO_MUCH,
     HistoryQuery,
     HistoryUnavailable,
@@ -239,7 +238,7 @@ class _Reading:
             self._size -= len(newer.key) + len(newer.before or b"")
         self.first_changes[change.key] = change
         self._size += len(change.key) + len(change.before or b"")
-        if self._size > MAX_POINT_IN_TIME_BYTES:
+        if self._size > self._query.max_bytes:
             raise HistoryUnavailable(TOO_MUCH)
 
     async def unexplained(self, *, has_gap: bool) -> set[bytes]:

@@ -23,6 +23,7 @@ _WATCH_BYTES: Final = 5 << 10
 """A waiting v2 watch takes this much besides its connection, mostly for its task and request."""
 
 _MIN_WATCHES: Final = 1000
+_MIN_READER_BYTES: Final = 16 << 20
 
 
 def watch_limit(config: Config) -> int:
@@ -35,6 +36,12 @@ def watch_limit(config: Config) -> int:
     if config.max_watchers or not affordable:
         return config.max_watchers
     return max(_MIN_WATCHES, affordable // _WATCH_BYTES)
+
+
+def affordable_bytes(config: Config, setting: int) -> int:
+    """Lowers a flag's budget for v3's readers to what the memory limit has room for."""
+    affordable = memory_limit_bytes(config.memory_limit_bytes) // CLIENT_BUFFER_DIVISOR
+    return min(setting, max(affordable, _MIN_READER_BYTES)) if affordable else setting
 
 
 def limits_streams(config: Config) -> bool:

@@ -56,7 +56,12 @@ from vard_http._config.setting import Nanoseconds
 from vard_http._listener.addresses import host_of
 from vard_http._listener.fairness.shares import Budget
 from vard_http._listener.handler import RequestHandler
-from vard_http._listener.limits import ConnectionLimiter, UpgradedProtocol, limits_streams
+from vard_http._listener.limits import (
+    ConnectionLimiter,
+    UpgradedProtocol,
+    affordable_bytes,
+    limits_streams,
+)
 from vard_http._listener.memory import MemoryBudget
 from vard_http._listener.websocket import WebSocket
 from vard_http._protobuf.messages import TxnRequest, TxnResponse, WatchCreateRequest, WatchRequest
@@ -117,7 +122,7 @@ class V3Api:
         self._backend = V3Backend(replica, config.max_request_bytes, store_limit, memory)
         self.fit = self._backend.fit
         readers = self._backend.store.revisions.readers
-        readers.max_memory_bytes = config.max_read_memory_bytes
+        readers.max_memory_bytes = affordable_bytes(config, config.max_read_memory_bytes)
         readers.has_shares = memory.shares.is_enabled
         readers.on_share_reached = partial(memory.shares.record, Budget.READ_MEMORY)
         _record_logins(replica, tokens)
@@ -161,7 +166,7 @@ class V3Api:
         limits = ServiceLimits(
             txn_ops=config.max_txn_ops,
             request_bytes=config.max_request_bytes,
-            watch_bytes=config.max_watch_bytes,
+            watch_bytes=affordable_bytes(config, config.max_watch_bytes),
             progress_seconds=progress_interval / NANOSECONDS_PER_SECOND,
         )
         election_timeout = config.election_timeout / 1000  # The flag is in milliseconds.
