@@ -30,6 +30,10 @@ _TEXTS: Final = {
         "a restore or an import into {flags.data_dir} has not finished; run that command again. To"
         " start without its data, delete {restore_mark}"
     ),
+    Cause.FOUNDER_REMOVED: (
+        "the member has been permanently removed from the cluster, according to the one at {peers};"
+        " add it with `{add} --promote`, and start it with the settings that this prints"
+    ),
     Cause.PEER_HAS_DATA: (
         "cluster ID mismatch: the flags describe a new cluster, but the member at {peers} has or"
         " had data. If this member belongs to that cluster, give it"

@@ -187,6 +187,7 @@ class Repair:
             local = NoData(
                 new_cluster_id=port.report.cluster_id if port.report.is_pristine else None,
                 own_urls=await self._learn_urls(reports),
+                founder_id=format_id(self._as_founder.node_id),
                 is_joiner=port.report.is_joiner,
                 has_unfinished_restore=self._has_unfinished_restore,
                 incarnation=self._former_incarnation(),

@@ -11,7 +11,7 @@ import pytest
 
 from tests.harness.clients.v2 import value_of, write
 from tests.harness.paths import ROOT
-from tests.harness.servers.cluster import Cluster
+from tests.harness.servers.cluster import Cluster, running_cluster
 from tests.harness.servers.membership import add_member, joining_server
 from tests.harness.servers.processes import Endpoint, Server, start_server
 from tests.harness.servers.repairs import wait_for_log
@@ -56,6 +56,21 @@ def test_a_restored_cluster_that_loses_two_of_three_disks_does_not_start_empty(t
             assert "has already been bootstrapped" in server.log()
             assert not (server.directory / "data").exists()
         assert value_of(survivor, "key") == "kept"
+
+
+def test_removed_founders_on_empty_disks_do_not_serve_beside_their_cluster():
+    with running_cluster("vard", 3) as cluster:
+        survivor, *lost = cluster.servers
+        for server in lost:
+            lose_disk(server)
+        survivor.extra_flags = ("--force-new-cluster",)
+        survivor.restart()
+        for server in lost:
+            server.spawn()
+        for server in lost:
+            assert server.wait_end() == 1
+            assert "permanently removed" in server.log()
+            assert not (server.directory / "data").exists()
 
 
 def test_members_that_were_not_restored_wait_beside_one_that_was_and_join_as_told(tmp_path):

@@ -184,6 +184,7 @@ def test_a_member_without_data_gives_up_no_last_copy_and_names_a_possible_remedy
         for is_dialed, has_waited in product((None, *BOTH), BOTH):
             local = NoData(
                 new_cluster_id=new_id,
+                founder_id="a",
                 own_urls=[("a",)],
                 incarnation=incarnation,
                 backups=backups,
@@ -193,9 +194,6 @@ def test_a_member_without_data_gives_up_no_last_copy_and_names_a_possible_remedy
             outcome = decide_start(local, flags, reports)
             is_unused = set(others) <= {"empty"} and backups == NoNewerBackup()
             may_found = bool(new_id and is_unused and is_dialed is False)
-            # A founder that is late finds the cluster, in which it has never taken part.
-            is_late = new_id and set(others) - {*SILENT, "empty"} == {"forced"}
-            may_found |= bool(is_late and not flags.auto_rejoin)
             assert isinstance(outcome, Bootstrap) == may_found, others
             assert not isinstance(outcome, Join), "it has taken part under this ID"
             if isinstance(outcome, Replace) and incarnation:
@@ -221,11 +219,14 @@ def test_nobody_founds_a_cluster_beside_a_peer_with_data_or_after_a_restore_has_
         "damaged": Report("1", False),
         "just restored": Report("2", False, unstarted, member_id="b"),
         "restored": Report("2", False, members(3), member_id="b"),
+        "shrunk": Report("1", False, members(3)[1:], frozenset("a"), member_id="b"),
+        "forced": Report("1", False, members(3)[1:2], member_id="b"),
         "unrelated": Report("2", False, members(3)[1:], member_id="b"),
     }
     for others, is_dialed, has_begun in product(product(peers, repeat=2), (None, *BOTH), BOTH):
         local = NoData(
             new_cluster_id="1",
+            founder_id="a",
             own_urls=[("a",)],
             is_dialed=is_dialed,
             has_unfinished_restore=has_begun,

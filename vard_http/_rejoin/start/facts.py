@@ -53,6 +53,8 @@ class NoData:
     """The cluster that it may found, unless its flags or old files show that one exists."""
     own_urls: Collection[tuple[str, ...]]
     """The listed peer URLs that resolve to this member's."""
+    founder_id: str = ""
+    """Its ID in the cluster that its flags describe."""
     is_joiner: bool = False
     """It has never had data, and has --initial-cluster-state=existing."""
     has_unfinished_restore: bool = False

@@ -12,6 +12,7 @@ class Cause(Enum):
     # Without data
     RESTORE_UNFINISHED = auto()
     ALREADY_BOOTSTRAPPED = auto()
+    FOUNDER_REMOVED = auto()
     PEER_HAS_DATA = auto()
     NOT_FOUNDED_YET = auto()
     FOUNDERS_SILENT = auto()

@@ -57,15 +57,14 @@ def _without_repair(
     for url, report in peers.items():
         if find_used_id(local, report):
             return Exit(Cause.ALREADY_BOOTSTRAPPED, (url,))
-    founded = {
-        url
-        for url, report in peers.items()
-        if report.has_directory and report.cluster_id == local.new_cluster_id
-    }
-    others = (url for url, report in peers.items() if url not in founded and report.has_had_data)
+        if report.cluster_id == local.new_cluster_id and local.founder_id in report.removed:
+            return Exit(Cause.FOUNDER_REMOVED, (url,))
+    others = (url for url, report in peers.items() if _has_other_data(local, report))
     if with_data := tuple(others):
         return Wait(Cause.PEER_HAS_DATA, with_data)
-    if founded:
+    if any(
+        report.members and report.cluster_id == local.new_cluster_id for report in peers.values()
+    ):
         return Bootstrap()  # It is late, so any backups are those of the running cluster.
     if not isinstance(local.backups, NoNewerBackup):
         return Wait(Cause.BACKUPS)
@@ -74,9 +73,21 @@ def _without_repair(
     return _found_unless_called(local, flags, peers)
 
 
+def _has_other_data(local: NoData, report: Report) -> bool:
+    """Returns whether a peer has had data, other than in a cluster that expects this founder."""
+    if not (report.has_directory and report.cluster_id == local.new_cluster_id):
+        return report.has_had_data
+    # A member that has just joined lists nobody.
+    return bool(report.members) and all(each.id != local.founder_id for each in report.members)
+
+
 def find_used_id(local: NoData, report: Report) -> str | None:
     """Returns the ID under which this member has taken part, if the report knows of one."""
-    own = (member for member in report.members if member.peer_urls in local.own_urls)
+    own = (
+        member
+        for member in report.members
+        if member.peer_urls in local.own_urls or member.id == local.founder_id
+    )
     return next((member.id for member in own if member.has_taken_part), None)
 
 
