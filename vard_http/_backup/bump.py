@@ -17,7 +17,12 @@ from vard_http._backup.archive import Chunks, Content, first_v3_chunk
 from vard_http._backup.errors import TransferError
 from vard_http._protobuf.messages import AlarmType
 from vard_http._statemachine.appliers import chunk_kind, encode_chunk
-from vard_http._statemachine.bump import DEFAULT_BUMP, FIRST_CLOCK_COUNTER, MAX_COUNTER
+from vard_http._statemachine.bump import (
+    CLOCK_COUNTS_PER_SECOND,
+    DEFAULT_BUMP,
+    FIRST_CLOCK_COUNTER,
+    MAX_COUNTER,
+)
 from vard_http._statemachine.mvcc.log.apply import V3Applier
 from vard_http._statemachine.mvcc.snapshot import (
     empty_snapshot,
@@ -47,12 +52,14 @@ class _WithV3Header:
         yield from chunks
 
 
-def uses_clock(amount: int) -> bool:
-    """Returns whether the restored cluster raises its counters further.
+def clock_offset(amount: int) -> int | None:
+    """Returns how far above its clock's value the restored cluster raises its counters.
 
-    A small amount is added exactly, as by etcdutl.
+    Returns None for a small amount, which is added exactly, as by etcdutl.
     """
-    return amount >= DEFAULT_BUMP
+    if amount < DEFAULT_BUMP:
+        return None
+    return 0 if amount == DEFAULT_BUMP else amount
 
 
 def _needs_only_the_clock(content: Content) -> bool:
@@ -70,9 +77,9 @@ def bump_revision(content: Content, amount: int) -> Content:
     Keys keep their revisions and indexes. The v2 store of `content` is changed in place. Raises
     TransferError if a counter would be too high.
     """
-    later = "; the cluster's first start raises both further" if uses_clock(amount) else ""
+    later = "; the cluster's first start raises both further" if amount >= DEFAULT_BUMP else ""
     if amount == DEFAULT_BUMP and _needs_only_the_clock(content):
-        amount = 1
+        amount = CLOCK_COUNTS_PER_SECOND
     header = first_v3_chunk(content.applier_chunks) or empty_snapshot()
     old = snapshot_revision(header)
     new = old + amount

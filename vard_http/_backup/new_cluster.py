@@ -55,8 +55,8 @@ class ClusterPlan(msgspec.Struct, frozen=True):
     identity: Identity
     members: Mapping[int, Sequence[str]]
     learners: frozenset[int] = frozenset()
-    raises_counters: bool = False
-    """The cluster raises v2's index and v3's revision by its clock before it serves."""
+    clock_offset: int | None = None
+    """If set, the cluster raises its counters this far above its clock before it serves."""
 
 
 def plan_cluster(
@@ -111,7 +111,7 @@ def with_new_members(
     members: Mapping[int, Sequence[str]],
     learners: Collection[int] = (),
     *,
-    raises_counters: bool = False,
+    clock_offset: int | None = None,
 ) -> StoreSnapshot:
     """Returns the v2 snapshot with unstarted `members` as its membership records (below /0).
 
@@ -125,8 +125,9 @@ def with_new_members(
         member_directories[format_id(member).encode()] = directory
     members_directory = Directory(Node(None, index, index, 0), member_directories, 0)
     system_nodes: dict[bytes, Node | Directory] = {b"members": members_directory}
-    if raises_counters:
-        system_nodes[RESTORED_COUNTER_PATH.removeprefix(SYSTEM_PREFIX)] = Node(b"", index, index, 0)
+    if clock_offset is not None:
+        offset = Node(b"+%d" % clock_offset, index, index, 0)
+        system_nodes[RESTORED_COUNTER_PATH.removeprefix(SYSTEM_PREFIX)] = offset
     system_directory = Directory(Node(None, 0, 0, 0), system_nodes, 0)
     root = Directory(image.root.node, {**image.root.children, b"0": system_directory}, 0)
     return StoreSnapshot(index, image.stats, image.history, root, image.clients)
@@ -195,7 +196,7 @@ def _install(storage: Storage, plan: ClusterPlan, content: Content) -> SnapshotM
     index = max(content.index, content.v3_index)
     meta = SnapshotMeta(index, content.term, configuration)
     image = with_new_members(
-        content.machine.image(), plan.members, plan.learners, raises_counters=plan.raises_counters
+        content.machine.image(), plan.members, plan.learners, clock_offset=plan.clock_offset
     )
     # The first leader gives the new incarnation an ID of its own.
     kept = (chunk for chunk in content.applier_chunks if chunk_kind(chunk) != incarnation.KIND)

@@ -13,7 +13,7 @@ import msgspec
 
 from vard_http._backup import archive, options
 from vard_http._backup.alarms import alarms_in, describe_alarm
-from vard_http._backup.bump import bump_revision, uses_clock
+from vard_http._backup.bump import bump_revision, clock_offset
 from vard_http._backup.download import download_backup
 from vard_http._backup.errors import TransferError
 from vard_http._backup.etcd.apply_rules import Release, parse_release
@@ -262,7 +262,7 @@ def restore(
             )
         for note in filter(None, (*content.notes, difference)):
             print_status(note)
-        plan = msgspec.structs.replace(plan, raises_counters=uses_clock(bump))
+        plan = msgspec.structs.replace(plan, clock_offset=clock_offset(bump))
         write_database(staging, plan, content)
     document = _report_member(data_dir, plan, content.revision, content.store.index)
     for alarm in alarms_in(content.applier_chunks):

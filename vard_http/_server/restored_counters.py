@@ -1,8 +1,8 @@
 """Raises v2's index and v3's revision by the clock, before a restored cluster serves.
 
 `vard-http restore` must give the same data on every machine, so it cannot use the time, and two
-restores of one file would give out the same counters. It therefore leaves an empty node in the v2
-store. The first member that is ready writes the new counter there, and any member applies it.
+restores of one file would give out the same counters. It therefore leaves `+OFFSET` in the v2
+store. The first member that is ready replaces that by the new counter, and any member applies it.
 """
 
 import asyncio
@@ -24,6 +24,8 @@ RETRY_SECONDS: Final = 0.05
 
 async def raise_restored_counters(replica: ServerReplica) -> None:
     """Returns once the counters are raised, or at once if no restore has asked for that."""
+    if isinstance(_next_step(replica), CompareAndSwap):
+        await asyncio.sleep(1)  # The restore may have put the counters a second ahead of the clock.
     while (command := _next_step(replica)) is not None:
         try:
             await await_callback(partial(replica.proposals.propose, command))
@@ -43,12 +45,13 @@ def _next_step(replica: ServerReplica) -> Command | ApplierCommand | None:
     node = replica.store.peek(RESTORED_COUNTER_PATH)
     if not (isinstance(node, Node) and replica.supports(KIND_BUMP)):
         return None
-    if not node.value:
+    stored = node.value or b""
+    if stored.startswith(b"+"):
         now_ns = clocks.time_ns()
         highest = max(replica.store.index, replica.mvcc.revisions.revision)
-        value = b"%d" % bump.counter_after_restore(highest, now_ns)
+        value = b"%d" % bump.counter_after_restore(highest, now_ns, int(stored))
         return CompareAndSwap(now_ns, RESTORED_COUNTER_PATH, value, prev_index=node.modified)
-    counter = int(node.value)
+    counter = int(stored)
     if replica.store.index >= counter:
         return None
     return ApplierCommand(KIND_BUMP, bump.encode(bump.Bump(counter, counter)))

@@ -27,6 +27,8 @@ _CLOCK_START_NS: Final = 1_767_225_600 * 10**9
 _NANOSECONDS_PER_COUNT: Final = 10_000
 """No cluster makes 100,000 writes a second. Lua prints the result exactly until 2057."""
 
+CLOCK_COUNTS_PER_SECOND: Final = 10**9 // _NANOSECONDS_PER_COUNT
+
 _Counter = Annotated[int, msgspec.Meta(ge=0, le=MAX_COUNTER)]
 
 
@@ -41,14 +43,14 @@ encode: Final = msgspec.msgpack.Encoder().encode
 _decode: Final = msgspec.msgpack.Decoder(Bump).decode
 
 
-def counter_after_restore(highest: int, now_ns: int) -> int:
+def counter_after_restore(highest: int, now_ns: int, offset: int = 0) -> int:
     """Returns the value at which both counters continue, if the higher one is at `highest`.
 
     The clock's value rises faster than any cluster's. So it is above all that clients have seen,
-    however many restores there were, unless the clock is wrong.
+    however many restores there were, unless the clock is wrong. `offset` is added to it.
     """
-    by_clock = (now_ns - _CLOCK_START_NS) // _NANOSECONDS_PER_COUNT
-    return by_clock if by_clock > highest else min(highest + DEFAULT_BUMP, MAX_COUNTER)
+    by_clock = (now_ns - _CLOCK_START_NS) // _NANOSECONDS_PER_COUNT + offset
+    return min(by_clock if by_clock > highest else highest + DEFAULT_BUMP, MAX_COUNTER)
 
 
 class BumpApplier:

@@ -109,7 +109,7 @@ def test_a_restore_fits_on_a_disk_of_twice_the_data_plus_100_mib(
         run("restore", location if is_continuous else tmp_path / "file", "--data-dir", disk)
 
 
-def test_a_member_that_was_restored_too_late_joins_with_an_empty_directory(location):
+def test_a_member_that_is_restored_late_from_the_same_state_joins(location):
     flags = ["--auto-rejoin", f"--backup-dir={location}", "--backup-continuous"]
     with closing(Cluster("vard", 3, flags)) as cluster:
         first, second, late = cluster.servers
@@ -134,10 +134,5 @@ def test_a_member_that_was_restored_too_late_joins_with_an_empty_directory(locat
         wait_until(lambda: len(inspect(location)["backups"]) == 2, "the new cluster has a backup")
 
         restore(late)
-        late.spawn()
-        wait_until(lambda: "cluster ID mismatch" in late.log())
-        late.kill()
-        shutil.rmtree(late.directory / "data")
-        late.extra_flags += ("--initial-cluster-state=existing",)
         late.start()
         assert v3.get(late, "key") == "saved"
