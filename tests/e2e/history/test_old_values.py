@@ -13,7 +13,7 @@ pytestmark = pytest.mark.ci
 
 
 def run(server, user, api, command):
-    arguments = ["--endpoints", server.endpoint, "-u", f"{user}:{user}", f"--v{api}"]
+    arguments = ["--endpoints", server.endpoint, "-u", f"{user}:{user}", f"--api={api}"]
     return run_with_environment([*arguments, *command.split()], {}, stdin=b"ann\n")
 
 

@@ -10,6 +10,7 @@ from tests.e2e.inputs.client import PASSWORD
 from tests.e2e.inputs.http_requests import REPORTS, HttpRequest
 from tests.e2e.inputs.values import SET_TITLE, text
 from tests.harness.clients import vardctl as in_process
+from vard_http._vardctl.etcdctl_forms import json_alternative
 
 _PAGES = (
     *("/debug/vars", "/ui/check", "/ui/figures", "/ui/status", "/ui/tree", "/ui/search?q=a"),
@@ -57,11 +58,14 @@ def run_vardctl(server, *, on_terminal, output_format="simple"):
     commands = [("--v3", command) for command in _ABOUT_THE_CLUSTER]
     for api in ("--v2", "--v3"):
         commands += [(api, command) for command in (*_ABOUT_ACCOUNTS, *_ABOUT_KEYS)]
-    options = ["-u", f"root:{PASSWORD}", "-o", output_format, "--no-sync"]
+    options = ["-u", f"root:{PASSWORD}", "--no-sync"]
     options += ["--timeout=60s", "--total-timeout=60s"]
     for api, command in commands:
+        words = command.split(" ")
+        if not json_alternative(["-o", output_format], words):
+            words = ["-o", output_format, *words]
         with mock.patch.object(in_process, "_pipe", _Terminal if on_terminal else in_process._pipe):
-            result = in_process.run(server, *options, api, *command.split(" "))
+            result = in_process.run(server, *options, api, *words)
         what = f"vardctl {api} {command!a}: {result.out[:500]!a} {result.err[:500]!a}"
         found_nothing = command.startswith("find") and not result.out
         assert not result.status or found_nothing or command.startswith(_MAY_FAIL), what
