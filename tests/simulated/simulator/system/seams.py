@@ -143,8 +143,9 @@ def _unwind(system):
         for thread in process.threads:
             thread.is_runnable = False
         process.threads, parked = [], process.threads
-        for task in process.tasks:
-            _exhaust(task.get_coro().close, lambda task=task: task.get_coro().cr_frame is None)
+        # An eager task that has ended in its first step has no coroutine.
+        for coroutine in filter(None, [task.get_coro() for task in process.tasks]):
+            _exhaust(coroutine.close, lambda coroutine=coroutine: coroutine.cr_frame is None)
         for thread in parked:
             thread.parent = greenlet.getcurrent()
             _exhaust(thread.throw, lambda thread=thread: thread.dead)
