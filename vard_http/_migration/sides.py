@@ -66,19 +66,23 @@ class Side:
     def anonymous_access(self) -> Access | None:
         """Returns what v2 allows without a login, or None if this user may not see that."""
         anonymous = self.logged_in_as(None).v2
-        has_auth = False
+        access: Access | None = FULL_ACCESS
         with suppress(ApiError, Unauthorized):
-            if has_auth := anonymous.auth_enabled():
+            if anonymous.auth_enabled():
+                access = None
                 guest = next((role for role in self.v2.roles() if role.name == "guest"), None)
-                return Access(guest.read, guest.write) if guest else Access()
-        # A gateway has v3's users, and in vard_http v3's authentication protects v2 too.
+                access = Access(guest.read, guest.write) if guest else Access()
+                if "/*" not in access.read or "/*" not in access.write:
+                    return access
+        # A gateway has v3's users, and in vard_http v3's authentication protects v2 too,
+        # even from a guest with full access.
         try:
             anonymous.get("/")
         except Unauthorized:
             return Access()
         if self.options.cert_file and self.is_member_of_vard_http and self._has_v3_auth():
             return Access()  # It was the certificate that logged in.
-        return None if has_auth else FULL_ACCESS
+        return access
 
     def _has_v3_auth(self) -> bool:
         return self.v3 is not None and self.v3.is_authenticated

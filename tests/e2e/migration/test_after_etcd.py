@@ -9,7 +9,7 @@ from tests.e2e.migration.replacement import data_of, return_to_etcds_files, star
 from tests.harness.clients import v2, v3
 from tests.harness.servers.processes import start_server
 from tests.harness.servers.repairs import vardctl, wait_for_log
-from tests.harness.servers.transfers import AS_ROOT, enable_auth
+from tests.harness.servers.transfers import AS_ROOT, enable_auth, import_keys
 from tests.harness.waiting import wait_until
 
 pytestmark = pytest.mark.etcd
@@ -116,7 +116,9 @@ def test_etcds_default_guest_has_no_rights_beside_v3s_users():
     with start_server("etcd", ["--bcrypt-cost=4"]) as server:
         v2.write(server, "key", "old")
         enable_auth(server)
-        v3.enable_auth(server)
+        v3.add_users(server)
+        v3.post_v3(server, "auth/user/changepw", name="root", password="secret")
+        v3.post_v3(server, "auth/enable")
         start_as("vard", server)
         wait_for_log(server, "set --unauthenticated-api=v2")
         with server.connect() as connection:
@@ -124,6 +126,9 @@ def test_etcds_default_guest_has_no_rights_beside_v3s_users():
         for target in ("/v2/keys/key", "/v2/keys/key?wait=true&waitIndex=1"):
             assert v2.get(server, target).status == 401
             assert v2.get(server, target, AS_ROOT).status == 200
+        with start_server("vard") as unprotected:
+            failure = import_keys(server, unprotected, "--from-user=root:secret", status=1)
+            assert "the v2 keys were not copied" in failure
         server.extra_flags += ("--unauthenticated-api=v2",)
         server.restart()
         assert v2.value_of(server, "key") == "old"
