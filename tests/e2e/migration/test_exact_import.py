@@ -17,7 +17,7 @@ from tests.harness.samples.etcd_files import write_file
 from tests.harness.samples.etcd_histories import KEEP_ALARMS, History, content_of, download
 from tests.harness.servers.processes import Server, start_server
 from tests.harness.servers.stable_clusters import STABLE_LEADER
-from tests.harness.servers.transfers import EXACT, run
+from tests.harness.servers.transfers import EXACT, has_bump, run
 from vard_http._backup.etcd.directory import open_directory
 from vard_http._backup.etcd.files import EtcdFiles
 from vard_http._protobuf import messages as pb
@@ -38,7 +38,7 @@ def create(server, command, *arguments):
     """Creates the server's data directory with "import" or "restore", and returns the output."""
     flag = "--into" if command == "import" else "--data-dir"
     cluster = f"--initial-cluster=default={server.endpoint.peer_url}"
-    exact = [EXACT] if command == "restore" else []
+    exact = [EXACT] if command == "restore" and not has_bump(arguments) else []
     return run(command, *exact, *arguments, flag, server.directory / "data", cluster)
 
 

@@ -35,13 +35,18 @@ def run(*arguments: object, status: int = 0) -> str:
     return stderr.getvalue()
 
 
+def has_bump(arguments: Iterable[object]) -> bool:
+    """Returns whether EXACT would contradict one of the arguments."""
+    return any(str(word).startswith("--bump-revision") for word in arguments)
+
+
 @contextlib.contextmanager
 def cluster_created_by(size: int, command: str, *arguments: object) -> Iterator[Cluster]:
     """Runs a cluster whose data directories were created by `command`: "restore" or "import".
 
     A restore is exact, unless `arguments` have a --bump-revision.
     """
-    if command == "restore" and "--bump-revision" not in arguments:
+    if command == "restore" and not has_bump(arguments):
         arguments = (EXACT, *arguments)
     cluster = Cluster("vard", size, [STABLE_LEADER])
     flag = "--data-dir" if command == "restore" else "--into"
