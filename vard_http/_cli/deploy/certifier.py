@@ -106,7 +106,8 @@ class Certifier:
     def records(self, members: Iterable[PlannedMember]) -> dict[Path, bytes]:
         """Returns the record of the certificates, and each member's revocation lists.
 
-        Nothing ever leaves a list, even if the record is lost. The lists of other CAs are kept.
+        Nothing ever leaves a list, even if the record is lost. The lists of other CAs are kept,
+        and a new member gets those of the others.
         """
         files = {self._path / _ISSUED_FILE: self._issued.encode()}
         new_folders = {path.parent for path in self._pending}
@@ -119,7 +120,10 @@ class Certifier:
                 revocations |= authority.read_revocations(path)
             own_list = authority.revocation_list(revocations)
             own_name = authority.certificate.subject.public_bytes()
-            files |= {path: own_list + b"".join(_blocks_without(path, own_name)) for path in paths}
+            for path in paths:
+                sources = [path] if path.exists() else paths
+                others = (block for each in sources for block in _blocks_without(each, own_name))
+                files[path] = own_list + b"".join(dict.fromkeys(others))
         return files
 
     def valid_days(self, holder: Holder) -> int:

@@ -12,7 +12,7 @@ from vard_http._cli.deploy.certifier import Revocation
 from vard_http._cli.deploy.plan import ADMIN, Application, DeployError, PlannedMember
 from vard_http._cli.deploy.removal import admin_client, remove_from_cluster
 from vard_http._cli.deploy.service import Installer
-from vard_http._cli.deploy.site import Renewal, changing_site, create_site
+from vard_http._cli.deploy.site import NamedLists, Renewal, changing_site, create_site
 from vard_http._cli.deploy.templates import cluster_line
 from vard_http._command_line.json_output import json_option
 from vard_http._command_line.spellings import connection_option
@@ -110,6 +110,8 @@ def issue(name: str, no_user: bool, path: Path, days: int) -> None:
             if no_user:
                 raise DeployError(f"--no-user is only for applications, and {name} is none")
             site.reissue(holder)
+        elif is_revoked and isinstance(holder, Application) and not no_user:
+            site.add_application(holder)  # One that was issued with --no-user stays without.
         else:
             site.add_application(Application(name, "" if no_user else name))
     if isinstance(holder, PlannedMember):
@@ -177,12 +179,12 @@ def remove_member(
             if not others:
                 raise DeployError(f"{name} is the only member; add its successor first")
             revocation = site.revoke(member)
-            other_lists = site.name_revocation_lists()
+            lists = site.name_revocation_lists()
             urls = endpoints.split(",") if endpoints else [other.client_url for other in others]
             with admin_client(path, urls, connection) as client:
                 remove_from_cluster(client, member, others)
             edited = site.drop_member(member)
-            _report_revocation(name, revocation, other_lists)
+            _report_revocation(name, revocation, lists)
             for file in edited:
                 write(f"Note: the list of members in {file} was edited; remove {name} yourself.")
         elif member or name not in site.removed_members():
@@ -216,8 +218,8 @@ def revoke(name: str, path: Path) -> None:
             raise DeployError(f"{files[0]} is from your own CA; revoke it there")
         if not revocation.has_revoked:
             raise DeployError(f"{path / name} has no certificate to revoke; put it back")
-        other_lists = site.name_revocation_lists()
-    _report_revocation(name, revocation, other_lists)
+        lists = site.name_revocation_lists()
+    _report_revocation(name, revocation, lists)
     write(f"Revoked the certificates of {name}. They work until the members have the new lists.")
     if isinstance(holder, PlannedMember):
         write(f"{name} is then cut off, and counts as a failed member. To keep it, first run:")
@@ -225,7 +227,7 @@ def revoke(name: str, path: Path) -> None:
     _advise_installation(path, site.plan.members)
 
 
-def _report_revocation(name: str, revocation: Revocation, other_lists: Sequence[Path]) -> None:
+def _report_revocation(name: str, revocation: Revocation, lists: NamedLists) -> None:
     """Warns of each way in which a certificate of `name` may go on working."""
     warnings = [
         f"{file} is from your own CA; revoke it there." for file in revocation.foreign_files
@@ -237,7 +239,12 @@ def _report_revocation(name: str, revocation: Revocation, other_lists: Sequence[
             f"if vard-http 0.14 or earlier has renewed {name}, the certificates from before that"
             " are not known, and work until they expire."
         )
-    warnings += [f"{file} names other revocation lists than the site's." for file in other_lists]
+    warnings += [f"{file} names other revocation lists than the site's." for file in lists.others]
+    warnings += [
+        f"{file} has got new settings for the revocation lists. Its member accepts {name} until it"
+        " restarts with them."
+        for file in lists.added
+    ]
     for warning in warnings:
         write(f"Warning: {warning}", err=True)
 

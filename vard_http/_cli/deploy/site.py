@@ -11,7 +11,7 @@ import re
 import secrets
 from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 import msgspec
 from msgspec.structs import replace
@@ -37,6 +37,15 @@ class Renewal(enum.Enum):
     DONE = enum.auto()
     MISSING = enum.auto()
     REVOKED = enum.auto()
+
+
+class NamedLists(NamedTuple):
+    """Has the members' configurations that did not name the site's revocation lists."""
+
+    added: list[Path]
+    """These named none, and now name the site's."""
+    others: list[Path]
+    """These name other lists."""
 
 
 class Site:
@@ -130,11 +139,9 @@ class Site:
         holder = self._plan.holders.get(name)
         return holder is not None and self.certifier.is_revoked(holder)
 
-    def name_revocation_lists(self) -> list[Path]:
-        """Names the lists in the members' configurations that have none, as those of 0.14.
-
-        Returns the configurations that name other lists than the site's.
-        """
+    def name_revocation_lists(self) -> NamedLists:
+        """Names the lists in the members' configurations that have none, as those of 0.14."""
+        added = []
         others = []
         paths = (self._path / each.name / templates.CONFIG_FILE for each in self._plan.members)
         for path in filter(Path.exists, paths):
@@ -147,7 +154,8 @@ class Site:
                     others.append(path)
             if lines:
                 self._pending[path] = f"{read_yaml_text(path).rstrip()}\n{''.join(lines)}".encode()
-        return others
+                added.append(path)
+        return NamedLists(added, others)
 
     def renew(self) -> dict[str, Renewal]:
         """Renews the certificates of the CAs, the members and the applications.

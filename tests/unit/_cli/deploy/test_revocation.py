@@ -102,7 +102,9 @@ def test_a_site_of_0_14_gets_the_lists_and_a_warning(capsys):
         path.write_text(re.sub(r".*crl-file.*\n", "", path.read_text()))
     serials = serials_of("c")
     assert main(["remove-member", "c"]) == 0
-    assert "are not known, and work until they expire" in capsys.readouterr().err
+    warnings = capsys.readouterr().err
+    assert "are not known, and work until they expire" in warnings
+    assert "accepts c until it restarts" in warnings
     assert revoked_for("a") == serials
     bundle = read_bundle(SITE / "a")
     assert list(bundle.config.initial_cluster) == ["a", "b"]
@@ -116,10 +118,18 @@ def test_a_revocation_outlasts_the_loss_of_the_record():
     assert revoked_for("a") == revoked_for("d") == serials_of("shop")
 
 
-def test_the_list_of_another_ca_is_kept():
+def test_the_list_of_another_ca_is_kept_and_given_to_a_new_member():
     revoke(SITE / "a/ca.crl", 7)
     assert main(["revoke", "shop"]) == 0
-    assert revoked_for("a") == {7, *serials_of("shop")}
+    assert main(["add-member", "d=d.example"]) == 0
+    assert revoked_for("a") == revoked_for("d") == {7, *serials_of("shop")}
+
+
+def test_a_certificate_without_a_user_is_replaced_by_one_without():
+    for command in ("issue gateway --no-user", "revoke gateway", "issue gateway"):
+        assert main(command.split()) == 0
+    (certificate,) = certificates_of("gateway")
+    assert not certificate.subject.get_attributes_for_oid(x509.NameOID.COMMON_NAME)
 
 
 def test_a_removed_member_keeps_its_data_and_frees_its_name():
