@@ -271,7 +271,7 @@ def test_a_member_that_lags_is_waited_for() -> None:
 
 def test_a_server_error_is_raised() -> None:
     with pytest.raises(Unauthorized):
-        follow(watch(), error(110, 401))
+        follow(watch(), error(110, 401), error(110, 401))  # The second is for the key with a slash.
 
 
 @pytest.mark.parametrize("wrong", [{"on_gap": "skip"}, {"after_index": -1}])
