@@ -112,10 +112,6 @@ class Protection:
         has_v2_auth = self._serves_v2 and self._v2.peek_auth_enabled()
         return has_v2_auth and self._open_api != "v3" and not self.v3_accounts.enabled
 
-    def v3_root_owns_v2(self) -> bool:
-        """Returns whether v3's root needs no v2 login for v2's data, because v2 is switched off."""
-        return not self._serves_v2 and self.v3_accounts.enabled
-
     def ignores_guest(self, guest: auth_model.Role | None) -> bool:
         """Returns whether the role guest has etcd's default rights, which v3's auth overrides.
 

@@ -42,7 +42,7 @@ class Access(enum.Enum):
     V3_RIGHTS = "needs a permission or role root of v3"
     V3_LOGIN = "needs a token or password, and shows what that user may read"
     ANY_LOGIN = "needs a user of an API that has auth on and is served"
-    ADMINISTRATOR = "needs role root in each API whose auth is on; with v2 off, v3's is enough"
+    ADMINISTRATOR = "needs role root in each API whose auth is on"
 
 
 class Probe(NamedTuple):
@@ -366,14 +366,13 @@ def test_routes_reject_callers_without_permission(server: Server, setup: Setup) 
 def test_an_administrator_is_root_in_each_api_whose_auth_is_on(
     server: Server, setup: Setup
 ) -> None:
-    needs_v2_root = setup.v2_auth and (setup.v2_served or not setup.v3_auth)
     callers = {
         basic("root"): True,
         basic("v2admin"): not setup.v3_auth,
-        basic("v3admin"): not needs_v2_root,
+        basic("v3admin"): not setup.v2_auth,
     }
     if setup.v3_auth:
-        callers[log_in(server, "v3admin")] = not needs_v2_root
+        callers[log_in(server, "v3admin")] = not setup.v2_auth
         callers["forged.1"] = False
     for probe in itertools.chain(*ROUTES.values()):
         if probe.allowed is Access.ADMINISTRATOR and (setup.v2_served or not probe.needs_v2):

@@ -180,6 +180,25 @@ def test_an_open_v3_api_does_not_give_away_protected_v2_data(tmp_path):
 
 
 @pytest.mark.etcd
+def test_the_data_of_a_switched_off_v2_still_needs_its_root(tmp_path):
+    file = tmp_path / "saved.db"
+    with start_server("vard", ["--bcrypt-cost=4"]) as server:
+        write(server, "key", "confidential")
+        enable_auth(server)
+        server.extra_flags += ("--enable-v2=false",)
+        server.restart()
+        assert "v2's root" in refusal_of_snapshot(server, file)
+        v3.enable_auth(server)  # Anybody can do this, because v3 is open.
+        as_v3_root = {"Authorization": v3.log_in(server, "root")}
+        assert get(server, "/vard/backup", as_v3_root).status == 401
+        assert "v2's root" in refusal_of_snapshot(server, file, "--user=root:root")
+        token = as_v3_root["Authorization"]
+        v3.post_v3(server, "auth/user/changepw", token=token, name="root", password="secret")
+        save_snapshot(server, file, "--user=root:secret")
+        assert b"confidential" in file.read_bytes()
+
+
+@pytest.mark.etcd
 def test_a_snapshot_has_v2s_data_only_for_a_login_that_is_root_in_both_apis(tmp_path):
     file = tmp_path / "saved.db"
 

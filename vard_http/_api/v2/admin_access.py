@@ -1,8 +1,8 @@
 """Decides who may use the administrative HTTP endpoints.
 
 v2 and v3 have separate users. Membership, leadership and backups affect both APIs, so an
-administrator needs the root role in each API that has auth enabled. While v2 is switched off,
-its root still guards its data unless v3 has one.
+administrator needs the root role in each API that has auth enabled. That holds even while v2 is
+switched off, because its data is still there and anybody can become the root of an open v3.
 Each function returns the response that rejects a request, or None if it is allowed.
 """
 
@@ -31,7 +31,7 @@ async def require_administrator(
     """
     accounts = service.authorizer.accounts
     v3_auth = service.v3_access
-    v2 = accounts.enabled and not service.authorizer.v3_root_owns_v2
+    v2 = accounts.enabled
     v3 = v3_auth is not None and v3_auth.enabled
     if even_with_auth_off and not (v2 or v3):
         v2 = accounts.has_users

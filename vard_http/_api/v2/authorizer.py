@@ -55,10 +55,6 @@ class KeysAuthorizer:
         return self.accounts.enabled_uncounted or self.needs_v3_root()
 
     @property
-    def v3_root_owns_v2(self) -> bool:
-        return self._protection is not None and self._protection.v3_root_owns_v2()
-
-    @property
     def denial(self) -> str:
         """Returns what a client is told that lacks a permission."""
         return _ONLY_V3_ROOT if self.needs_v3_root() else _INSUFFICIENT

@@ -187,12 +187,7 @@ class V3Api:
             **AuthService(authorizer, executor, passwords, backend.claim).methods(),
             **ClusterService(replica, backend, authorizer).methods(),
             **MaintenanceService(
-                replica,
-                backend,
-                authorizer,
-                executor,
-                self._quota_bytes,
-                serves_v2=config.enable_v2,
+                replica, backend, authorizer, executor, self._quota_bytes
             ).methods(),
         }
         return intercept(

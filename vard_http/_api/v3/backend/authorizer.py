@@ -64,8 +64,7 @@ class Authorizer:
 
     def may_read_all_of_v2(self, call: Call) -> bool:
         """Returns whether an allowed call of v3's root may also have v2's keys and accounts."""
-        protection = self._backend.protection
-        has_v2_auth = protection.v2_accounts.enabled and not protection.v3_root_owns_v2()
+        has_v2_auth = self._backend.protection.v2_accounts.enabled
         return not has_v2_auth or self.v2_root.is_proved_by(self.identity(call))
 
     def rejection(self, call: Call, request: Message) -> StatusError | None:

@@ -95,15 +95,12 @@ class MaintenanceService(RpcService):
         authorizer: Authorizer,
         executor: RequestExecutor,
         quota_bytes: int,
-        *,
-        serves_v2: bool,
     ) -> None:
         self._replica = replica
         self._backend = member
         self._authorizer = authorizer
         self._executor = executor
         self._quota_bytes = quota_bytes
-        self._serves_v2 = serves_v2
         self._claim = member.claim
         self._snapshot_slots = Slots(Budget.SNAPSHOTS, MAX_CONCURRENT_SCANS, member.shares)
         self._hash_slots = Slots(Budget.HASHES, MAX_CONCURRENT_SCANS, member.shares)
@@ -286,7 +283,7 @@ class MaintenanceService(RpcService):
             with closing(download), self._database() as database:
                 is_withheld = not self._authorizer.may_read_all_of_v2(stream.call)
                 v2 = self._replica.store.freeze()
-                if is_withheld and has_v2_data(v2) and self._expects_v2(stream.call):
+                if is_withheld and has_v2_data(v2) and not _takes_only_v3(stream.call):
                     raise _NEEDS_V2_ROOT.error()
                 database.add_v2(v2, is_withheld=is_withheld)
                 size = self._backend.store.size + self._replica.store.size
@@ -295,10 +292,6 @@ class MaintenanceService(RpcService):
                         await self._send_database(stream, database)
                 except TimeoutError:
                     raise _TOO_SLOW.error() from None
-
-    def _expects_v2(self, call: Call) -> bool:
-        is_own_program = call.metadata.get(b"user-agent", b"").startswith(_OWN_USER_AGENT)
-        return self._serves_v2 and not is_own_program
 
     async def _send_database(self, stream: ServerStream, database: EtcdDatabase) -> None:
         """Sends the file in blobs, then its digest. Raises TimeoutError if the client stalls."""
@@ -331,3 +324,7 @@ def _disarms_hand_back(call: Call, request: AlarmRequest) -> bool:
         and is_hand_back_fence(request.memberID)
         and OWNER_METADATA.encode() not in call.metadata
     )
+
+
+def _takes_only_v3(call: Call) -> bool:
+    return call.metadata.get(b"user-agent", b"").startswith(_OWN_USER_AGENT)

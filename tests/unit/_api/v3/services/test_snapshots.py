@@ -74,9 +74,7 @@ def service_of(replica: ServerReplica) -> MaintenanceService:
     authorizer = SimpleNamespace(
         authorize_locally=lambda *_: None, may_read_all_of_v2=lambda _: True
     )
-    return MaintenanceService(
-        replica, member, authorizer, executor=None, quota_bytes=0, serves_v2=True
-    )
+    return MaintenanceService(replica, member, authorizer, executor=None, quota_bytes=0)
 
 
 class Download:
