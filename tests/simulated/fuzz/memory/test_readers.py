@@ -111,9 +111,23 @@ async def test_replaced_values_count_and_end_the_reader_that_holds_them(bed, pro
     await run_loop(5)
     assert memory.used_bytes > 100 * 40_000
     write(bed, 300, 40_000)
+    await run_loop(5)
+    assert not slow.closed
+    await bed.advance(5)
     await until(lambda: slow.closed or (protocol is Http2 and slow.statuses.get(1) == "reset"))
     await until(lambda: memory.used_bytes < 1 << 20)
     assert not bed.member.replica.store._tree.views
+
+
+async def test_the_budget_may_close_several_listings_while_it_closes_one(bed):
+    readers = []
+    write(bed, 300, 40_000)
+    for _ in range(4):
+        write(bed, 1, 40_000)
+        readers.append(await start(bed, LISTING, reads=False))
+    await bed.advance(4)
+    write(bed, 300, 40_000)
+    await until(lambda: sum(reader.closed for reader in readers) >= 3)
 
 
 async def test_long_listings_wait_until_the_slowest_reader_is_disconnected(bed):

@@ -9,7 +9,7 @@
 
 Once a quarter of the budget is unread, long listings wait, and the slowest reader is disconnected
 each second. Replaced keys can grow without any new listing. If they take a quarter while memory is
-short, the slowest readers are disconnected at once, because large writes are then being rejected.
+short, all slow readers are disconnected at once, because large writes are then being rejected.
 """
 
 import asyncio
@@ -17,8 +17,8 @@ from collections import OrderedDict
 from collections.abc import Callable
 from typing import Final
 
-from vard_http._api.v2.listings.queue import ListingQueue
-from vard_http._api.v2.listings.result import ListingKey, ListingResult, Reader, key_of
+from vard_http._api.v2.listings.queue import SHORT_SLICES, ListingQueue
+from vard_http._api.v2.listings.result import PART_BYTES, ListingKey, ListingResult, Reader, key_of
 from vard_http._listener.memory import (
     CHECK_INTERVAL_SECONDS,
     STALL_TIMEOUT_SECONDS,
@@ -74,7 +74,10 @@ class ListingService:
         may_join = result is not None and (result.is_complete or key in self._short_keys)
         if result is None or not (may_join and result.serves(listing)):
             result = ListingResult(listing, self._queue, self._account)
-            result.render_slice()
+            # A short listing never waits, and only rendering it shows that it is short.
+            for _ in range(SHORT_SLICES if self._memory.congested else 1):
+                if not result.is_complete and result.rendered_bytes < PART_BYTES:
+                    result.render_slice()
         if not result.is_short and self._memory.delays(reader.request.address):
             if not result.readers:
                 result.close()
@@ -145,6 +148,9 @@ class ListingService:
 
     def _account(self, result: ListingResult) -> None:
         """Reports the memory of a result that has changed to the budget."""
+        if not result.readers:
+            # Reserving the cache may close other connections, so what has ended is released first.
+            self._account_readers(result)
         self._account_cache(result)
         self._account_readers(result)
         if self._is_making_room:
@@ -153,7 +159,8 @@ class ListingService:
         memory = self._memory
         try:
             while self._stale_size > memory.limit // _UNREAD_DIVISOR and memory.under_pressure:
-                self._disconnect_slowest(min_seconds=0)
+                if not self._disconnect_slowest():
+                    break
         finally:
             self._is_making_room = False
 
@@ -172,17 +179,18 @@ class ListingService:
         size = stale + result.rendering_bytes
         self._memory.reserve(result, size, None, progressed=progressed, address=address)
 
-    def _disconnect_slowest(self, min_seconds: float) -> None:
+    def _disconnect_slowest(self) -> bool:
         """Disconnects the reader that has held the most memory for the longest time.
 
-        Only those count for which the member has had to wait for at least `min_seconds`.
+        Only those count for which the member has had to wait for STALL_TIMEOUT_SECONDS in all.
+        Returns whether there was one.
         """
         now = clocks.monotonic()
         candidates = [
             (reader.waited_seconds(now) * (stale + result.rendering_bytes), stale, result, reader)
             for result, stale in self._stale_bytes.items()
             for reader in result.readers
-            if reader.waited_seconds(now) >= min_seconds
+            if reader.waited_seconds(now) >= STALL_TIMEOUT_SECONDS
         ]
         if candidates:
             *_, result, reader = max(candidates, key=lambda candidate: candidate[:2])
@@ -191,6 +199,7 @@ class ListingService:
                 client=reader.request.address,
             )
             result.disconnect(reader)
+        return bool(candidates)
 
     def _start_timer(self) -> None:
         if self._timer is None:
@@ -208,6 +217,6 @@ class ListingService:
                 del self._waiting[wake]
                 self._memory.stop_waiting(wake)
         if self._waiting and self._memory.congested:
-            self._disconnect_slowest(STALL_TIMEOUT_SECONDS)
+            self._disconnect_slowest()
         if self._cache or self._waiting:
             self._start_timer()
