@@ -7,12 +7,13 @@ from functools import cached_property
 from http import HTTPStatus
 from typing import Final, NamedTuple, Self
 
+from vard_http._backup.guest import effective_guest, without_all_keys
 from vard_http._backup.hidden_nodes import find_hidden
 from vard_http._backup.http_server import HttpServer
 from vard_http._backup.options import REQUEST_TIMEOUT_SECONDS, ConnectionOptions, Login
 from vard_http._migration.v3_server import V3Server
 from vard_http._statemachine.bump import DEFAULT_BUMP
-from vard_http.client import ApiError, Client, Tls, Unauthorized, v3
+from vard_http.client import ApiError, Client, Role, Tls, Unauthorized, v3
 from vard_http.client.runtime.sync import wait_for
 from vard_http.client.v3.messages import V3Missing
 
@@ -66,23 +67,27 @@ class Side:
     def anonymous_access(self) -> Access | None:
         """Returns what v2 allows without a login, or None if this user may not see that."""
         anonymous = self.logged_in_as(None).v2
-        access: Access | None = FULL_ACCESS
+        has_auth = False
         with suppress(ApiError, Unauthorized):
-            if anonymous.auth_enabled():
-                access = None
-                guest = next((role for role in self.v2.roles() if role.name == "guest"), None)
-                access = Access(guest.read, guest.write) if guest else Access()
-                if "/*" not in access.read or "/*" not in access.write:
-                    return access
-        # A gateway has v3's users, and in vard_http v3's authentication protects v2 too,
-        # even from a guest with full access.
+            if has_auth := anonymous.auth_enabled():
+                roles = self.v2.roles()
+                guest = next((role for role in roles if role.name == "guest"), Role("guest"))
+                if self._may_log_in_by_certificate():
+                    guest = without_all_keys(guest)
+                guest = effective_guest(guest, anonymous)
+                return Access(guest.read, guest.write)
+        # A gateway has v3's users, and in vard_http v3's authentication protects v2 too.
         try:
             anonymous.get("/")
         except Unauthorized:
             return Access()
-        if self.options.cert_file and self.is_member_of_vard_http and self._has_v3_auth():
-            return Access()  # It was the certificate that logged in.
-        return access
+        if self._may_log_in_by_certificate():
+            return Access()
+        return None if has_auth else FULL_ACCESS
+
+    def _may_log_in_by_certificate(self) -> bool:
+        """Returns whether v3's users protect v2, although a request without a password passes."""
+        return bool(self.options.cert_file) and self.is_member_of_vard_http and self._has_v3_auth()
 
     def _has_v3_auth(self) -> bool:
         return self.v3 is not None and self.v3.is_authenticated

@@ -98,8 +98,9 @@ def closed_apis(protection: Protection, config: Config) -> Iterator[str]:
             " --enable-v2=false if etcd ran without v2"
         )
     accounts = protection.v2_accounts
-    is_guest_ignored = accounts.enabled and protection.ignores_guest(accounts.role(GUEST))
-    if config.enable_v2 and (protection.v2_needs_v3_root() or is_guest_ignored):
+    guest = accounts.role(GUEST) if accounts.enabled else None
+    is_guest_limited = guest is not None and guest not in protection.guest_rights(guest).roles
+    if config.enable_v2 and (protection.v2_needs_v3_root() or is_guest_limited):
         yield (
             "v2 now rejects clients without a login, because v3 has authentication; if etcd served"
             " v2 to such clients, set --unauthenticated-api=v2"

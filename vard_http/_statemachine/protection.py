@@ -112,18 +112,17 @@ class Protection:
         has_v2_auth = self._serves_v2 and self._v2.peek_auth_enabled()
         return has_v2_auth and self._open_api != "v3" and not self.v3_accounts.enabled
 
-    def ignores_guest(self, guest: auth_model.Role | None) -> bool:
-        """Returns whether the role guest has etcd's default rights, which v3's auth overrides.
-
-        etcd creates it with access to all keys. Nobody has chosen that for a cluster with v3 users.
-        """
-        if guest is None or not self.v3_accounts.enabled or self._open_api == "v2":
-            return False
-        return auth_model.has_full_permissions(guest)
-
     def guest_rights(self, guest: auth_model.Role | None) -> V2Rights:
-        """Returns what the role guest gives a client without a login, while v2 has auth."""
-        return V2Rights(() if guest is None or self.ignores_guest(guest) else (guest,), True)
+        """Returns what the role guest gives a client without a login, while v2 has auth.
+
+        etcd creates it with access to all keys. Nobody has chosen that, or what is left of it, for
+        a cluster with v3 users, so only its other patterns count there.
+        """
+        if guest is None:
+            return V2Rights((), is_guest=True)
+        if self.v3_accounts.enabled and self._open_api != "v2":
+            guest = auth_model.without_all_keys(guest)
+        return V2Rights((guest,), is_guest=True)
 
     def is_v2_root(self, identity: Identity) -> bool:
         user = self._v2_user(identity)

@@ -1,5 +1,7 @@
 """After a start on etcd's data, nobody gains access, and etcd's files neither serve nor leak."""
 
+import itertools
+import json
 import shutil
 
 import pytest
@@ -14,6 +16,8 @@ from tests.harness.waiting import wait_until
 
 pytestmark = pytest.mark.etcd
 
+GUEST = "/v2/auth/roles/guest"
+JSON_AS_ROOT = {**AS_ROOT, "Content-Type": "application/json"}
 SECRET = "a secret that etcd has stored"
 WRITES = {
     "v2": lambda server: v2.write(server, "_hidden", "new"),
@@ -111,11 +115,19 @@ def test_a_purge_fails_while_it_cannot_find_etcds_log(tmp_path):
         wait_for_log(server, "purged history is erased")
 
 
-@pytest.mark.ci
-def test_etcds_default_guest_has_no_rights_beside_v3s_users():
+def revoke_from_guest(server, operation):
+    if operation:
+        change = json.dumps({"role": "guest", "revoke": {"kv": {operation: ["/*"]}}}).encode()
+        with server.connect() as connection:
+            assert connection.request("PUT", GUEST, JSON_AS_ROOT, change).status == 200
+
+
+@pytest.mark.parametrize("revoked", ["", pytest.param("write", marks=pytest.mark.ci), "read"])
+def test_etcds_default_guest_has_no_rights_beside_v3s_users(revoked):
     with start_server("etcd", ["--bcrypt-cost=4"]) as server:
         v2.write(server, "key", "old")
         enable_auth(server)
+        revoke_from_guest(server, revoked)
         v3.add_users(server)
         v3.post_v3(server, "auth/user/changepw", name="root", password="secret")
         v3.post_v3(server, "auth/enable")
@@ -126,12 +138,34 @@ def test_etcds_default_guest_has_no_rights_beside_v3s_users():
         for target in ("/v2/keys/key", "/v2/keys/key?wait=true&waitIndex=1"):
             assert v2.get(server, target).status == 401
             assert v2.get(server, target, AS_ROOT).status == 200
-        with start_server("vard") as unprotected:
-            failure = import_keys(server, unprotected, "--from-user=root:secret", status=1)
-            assert "the v2 keys were not copied" in failure
+        with start_server("vard", ["--bcrypt-cost=4"]) as target:
+            enable_auth(target)  # Without v3's users, the same guest has its rights here.
+            revoke_from_guest(target, revoked)
+            users = ("--from-user=root:secret", "--to-user=root:secret")
+            assert "the v2 keys were not copied" in import_keys(server, target, *users, status=1)
         server.extra_flags += ("--unauthenticated-api=v2",)
         server.restart()
-        assert v2.value_of(server, "key") == "old"
+        with server.connect() as connection:
+            assert (v2.put(connection, "key", "new").status == 200) == (revoked != "write")
+        assert (v2.get(server, "/v2/keys/key").status == 200) == (revoked != "read")
+
+
+@pytest.mark.ci
+def test_no_pattern_for_all_keys_gives_the_guest_a_right_beside_v3s_users():
+    flags = ["--bcrypt-cost=4", "--unauthenticated-api=v3"]  # v3 gets its users last.
+    with start_server("vard", flags) as server, server.connect() as connection:
+        v2.write(server, "key", "old")
+        enable_auth(server)
+        v3.enable_auth(server)
+        for read, write in itertools.product([[], ["/*"], ["*"]], repeat=2):
+            keys = {"read": [*read, "/open/*"], "write": [*write, "/open/*"]}
+            role = json.dumps({"role": "guest", "permissions": {"kv": keys}}).encode()
+            assert connection.request("DELETE", GUEST, JSON_AS_ROOT).status == 200
+            assert connection.request("PUT", GUEST, JSON_AS_ROOT, role).status == 201
+            assert v2.get(server, "/v2/keys/key").status == 401, keys
+            assert v2.put(connection, "key", "new").status == 401, keys
+            assert v2.put(connection, "open/key", "new").status in (200, 201), keys
+            assert v2.get(server, "/v2/keys/open/key").status == 200, keys
 
 
 @pytest.mark.parametrize("remedy", ["--enable-v2=false", "--unauthenticated-api=v3"])

@@ -87,10 +87,14 @@ ROOT_ROLE: Final = Role(ROOT, FULL_PERMISSIONS)
 GUEST_ROLE: Final = Role(GUEST, FULL_PERMISSIONS)
 
 
-def has_full_permissions(role: Role) -> bool:
-    """Returns whether a role may read and write the pattern /*, which matches all keys."""
+def without_all_keys(role: Role) -> Role:
+    """Returns the role without the patterns /* and *, which match all keys."""
+
+    def narrow(patterns: Names) -> Names:
+        return patterns and tuple(each for each in patterns if each not in (b"/*", b"*"))
+
     granted = role.permissions
-    return b"/*" in (granted.read or ()) and b"/*" in (granted.write or ())
+    return replace(role, permissions=Permissions(narrow(granted.read), narrow(granted.write)))
 
 
 def with_root_role(user: User) -> User:
