@@ -228,17 +228,23 @@ def test_access_through_another_member_is_named(only_the_second_serves_v2):
 
 
 @pytest.mark.parametrize("api", ["--v2", "--v3"])
-def test_what_the_guest_role_allows_is_named(api):
-    with Server(bcrypt_cost=4) as server:
+@pytest.mark.parametrize("open_api", ["none", "v2"])
+def test_what_the_guest_role_allows_is_named(api, open_api):
+    with Server(bcrypt_cost=4, unauthenticated_api=open_api) as server:
         for each in ("--v2", "--v3"):
             for command in ("user add root:pw", "auth enable", "role add shop"):
                 assert run(server, f"-u root:pw {each} {command}").status == 0
         assert run(server, "-u root:pw --v2 role grant guest --path /* --rw").status == 0
         result = run(server, f"-u root:pw {api} role remove shop")
-        assert (result.status, "the role guest may read /*, and write /*" in result.err) == (
-            0,
-            True,
-        )
+        assert result.status == 0
+        if open_api == "v2":
+            assert "the role guest may read /*, and write /*" in result.err
+        else:
+            assert "guest" not in result.err
+            assert run(server, "-u root:pw --v2 role grant guest --path /a --read").status == 0
+            assert run(server, f"-u root:pw {api} role add shop").status == 0
+            result = run(server, f"-u root:pw {api} role remove shop")
+            assert "the role guest may read /a, and write nothing" in result.err
 
 
 def test_a_user_without_a_password_is_added_only_on_request():

@@ -110,7 +110,7 @@ def _report_guest(v2: V2Accounts) -> None:
     """Prints what v2's role guest allows, if there is one and the caller may read it."""
     with suppress(CommandError):
         if v2.is_enabled() and _GUEST in v2.roles():
-            guest = v2.role(_GUEST)
+            guest = v2.effective_guest()
             if guest.read or guest.write:
                 echo_error(
                     f"Note: {describe_role(guest)}. It applies to all v2 clients without a login:"

@@ -4,12 +4,13 @@ from collections.abc import Callable, Container, Sequence
 from http import HTTPStatus
 from typing import Final, Literal
 
+from vard_http._backup.guest import effective_guest
 from vard_http._util.escapes import one_line
 from vard_http._util.shell import shell_word
 from vard_http._vardctl.apis.accounts import Accounts, Grant
 from vard_http._vardctl.apis.hints import v3_account_hint, v3_auth_hint
 from vard_http._vardctl.output.console import CommandError, ExitCode
-from vard_http.client import ApiError, Response, Role, accounts
+from vard_http.client import ApiError, Client, Response, Role, accounts
 from vard_http.client._tree import path_of, text_of
 from vard_http.client.model import raise_for_status
 from vard_http.client.requests import Call
@@ -33,6 +34,11 @@ class V2Accounts(Accounts):
 
     def namesake_hint(self, user: str) -> str:
         return v3_account_hint(self._session, "user", user)
+
+    def effective_guest(self) -> Role:
+        """Returns the role guest without the patterns that the server ignores."""
+        with self._session.new_anonymous_client(Client) as anonymous:
+            return effective_guest(self.role(_GUEST), anonymous)
 
     def close_to_guests(self, *, only_default: bool = False) -> None:
         """Leaves the role guest no permission. With `only_default`, it loses only etcd's /*."""
@@ -132,7 +138,7 @@ class V2Accounts(Accounts):
         path = text_of(path_of(key))
         roles = client.user(user).roles if user else ("guest",)
         grants = []
-        for role in map(client.role, roles):
+        for role in map(client.role, roles) if user else [self.effective_guest()]:
             for operation, patterns in (("read", role.read), ("write", role.write)):
                 for pattern in patterns:
                     is_prefix = pattern.endswith("*")
