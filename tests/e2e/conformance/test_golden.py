@@ -16,7 +16,7 @@ pytestmark = pytest.mark.smoke
 def test_the_golden_file_is_complete() -> None:
     scenarios = load().values()
     assert len(scenarios) == 45
-    assert sum(len(scenario.steps) for scenario in scenarios) == 1316
+    assert sum(len(scenario.steps) for scenario in scenarios) == 1318
     for scenario in scenarios:
         numbers = [*(step.step for step in scenario.steps), *V2_DEPARTURES.get(scenario.name, ())]
         assert sorted(numbers) == list(range(len(numbers)))

@@ -13,7 +13,7 @@ pytestmark = pytest.mark.ci
 
 
 def assert_old_version_restores(cluster, workload, directory, *backup):
-    cluster.run_old("restore", *backup, "--data-dir", directory)
+    cluster.run_old("restore", *backup, "--bump-revision=0", "--data-dir", directory)
     state = state_in(directory)
     expected = workload.keys_at(state["revision"])
     assert state["keys"] == {kv.name: (kv.text, kv.revision, kv.lease) for kv in expected}

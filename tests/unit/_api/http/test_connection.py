@@ -11,7 +11,6 @@ from tests.harness.in_process.http_api import Client
 from tests.harness.waiting import until
 from vard_http._api.http.handler import ClientHandler
 from vard_http._api.http.service import Service
-from vard_http._api.v2 import execution
 from vard_http._listener import ConnectionLimiter, MemoryBudget
 from vard_http._listener.connection import MAX_READ_AHEAD_BYTES, MAX_REQUESTS_PER_ITERATION
 from vard_http._listener.handler import WRITE_SLICE_BYTES
@@ -43,7 +42,7 @@ async def test_a_large_listing_yields_to_other_clients_and_is_consistent(
     for number in range(5000):
         store.set(b"/1/d/%d" % number, b"v", now=1)
     expected = store.get(b"/1/d", recursive=True, now=1).to_json()
-    monkeypatch.setattr(execution, "RENDER_SLICE_SECONDS", 0.0)
+    monkeypatch.setattr(service.v2_api._listings._queue, "_slice_seconds", 0.0)
     reader = Client(handler)
     writer = Client(handler)
     reader.send(request_bytes("GET", f"/v2/keys/d?recursive=true{quorum}"))

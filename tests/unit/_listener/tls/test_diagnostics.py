@@ -105,7 +105,7 @@ def test_dates_and_subjects_are_read_as_cryptography_wrote_them(end, name):
     ca = trustme.CA()
     leaf = ca.issue_cert("a.test", common_name=name, not_before=LONG_AGO, not_after=end)
     found = first_to_expire(ca.cert_pem.bytes() + leaf.private_key_and_cert_chain_pem.bytes())
-    assert found[1:] == (LONG_AGO, end.replace(microsecond=0, tzinfo=UTC))
+    assert found[1:] == (LONG_AGO, end.replace(microsecond=0, tzinfo=UTC), name)
     assert found.subject.endswith(f",CN={name}")
 
 

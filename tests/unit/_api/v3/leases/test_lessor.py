@@ -104,7 +104,7 @@ async def test_expiry_of_v2_keys_is_not_forwarded_to_the_next_leader(tmp_path):
         with_ttl = Set(now, b"/1/k", b"v", expires=now + 10**12)
         await await_callback(partial(first.replica.proposals.propose, with_ttl))
         proposals = first.replica.proposals
-        proposals.flush = lambda: None  # This happens during a leadership transfer.
+        proposals.flush = lambda _: None  # This happens during a leadership transfer.
         await until(lambda: bool(proposals.pending))
         await elect(second, first)
         del proposals.flush
