@@ -127,6 +127,8 @@ _TEXTS: Final = {
 def explain(reason: Reason, local: NoData | Stored, flags: Flags, reports: Reports) -> str:
     if reason.cause is Cause.BACKUPS and isinstance(local, NoData):
         return _explain_backups(local, flags)
+    if reason.cause is Cause.BESIDE_ETCDS_COPY and isinstance(local, NoData):
+        return _explain_etcds_copy(Path(local.etcds_copy))
     if reason.cause is Cause.NOT_ADDED and flags.auto_resize:
         return "the leader has not added this member yet"
     peers = [report for url, report in responses(reports).items() if url in reason.peers]
@@ -143,6 +145,17 @@ def explain(reason: Reason, local: NoData | Stored, flags: Flags, reports: Repor
         restore_mark=Path(flags.data_dir, UNFINISHED_RESTORE),
         back_up=_backup_command(flags),
         if_flag_is_set=f"; as it still runs with the flag, {_FORCE_AGAIN}" if is_flag_set else "",
+    )
+
+
+def _explain_etcds_copy(path: Path) -> str:
+    copy, member = shell_word(str(path)), shell_word(str(path.with_name("member")))
+    return (
+        f"this member has no vard.db, and will not start empty beside etcd's old files in {path}."
+        " Put its vard.db* back if you have them. If its cluster still runs, replace the member"
+        " (docs/guides/operations.md#members). To import etcd's data again, without any later"
+        f" write, stop all members, move vard.db* away, and run `rm -f {member} && mv {copy}"
+        f" {member}` on each. To start without that data, move {copy} away"
     )
 
 

@@ -41,6 +41,7 @@ from vard_http._replica.cluster.succession import rejoining
 from vard_http._replica.start import resolve_address
 from vard_http._storage import Identity, exists, set_aside
 from vard_http._storage.errors import StorageDamaged, StorageError
+from vard_http._storage.etcd_origin import old_copies
 from vard_http._storage.notes import Notes, read_notes
 from vard_http._storage.unfinished_restore import has_unfinished_restore
 from vard_http._util import threads
@@ -140,7 +141,7 @@ class Repair:
         The caller holds the directory's lock. Raises StorageError or StartError.
         """
         has_had_data = self._config.auto_rejoin and set_aside.has_had_data(self._data_dir)
-        is_unused = not (has_had_data or self._has_unfinished_restore)
+        is_unused = not (has_had_data or self._has_unfinished_restore or self._etcds_copy)
         is_first = is_unused and self._config.initial_cluster_state == "new"
         report = Report(
             format_id(self._as_founder.cluster_id),
@@ -190,10 +191,12 @@ class Repair:
                 founder_id=format_id(self._as_founder.node_id),
                 is_joiner=port.report.is_joiner,
                 has_unfinished_restore=self._has_unfinished_restore,
+                etcds_copy="" if has_had_data else self._etcds_copy,
                 incarnation=self._former_incarnation(),
                 backups=self._backups,
                 is_dialed=is_dialed,
-                trusts_minority=self._has_waited(reports) and not has_had_data,
+                trusts_minority=self._has_waited(reports)
+                and not (has_had_data or self._etcds_copy),
             )
             query = Query(confirm=needs_peers)
             match outcome := decide_start(local, flags, reports):
@@ -240,6 +243,12 @@ class Repair:
         return has_unfinished_restore(self._data_dir) and not (
             is_repeated or exists(self._data_dir)
         )
+
+    @property
+    def _etcds_copy(self) -> str:
+        """Returns the path of etcd's old files, if the flags would found a cluster beside them."""
+        copies = old_copies(self._data_dir)
+        return str(copies[-1]) if copies and self._config.initial_cluster_state == "new" else ""
 
     @property
     def _has_data_in_doubt(self) -> bool:

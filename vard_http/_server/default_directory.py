@@ -5,7 +5,7 @@ from pathlib import Path
 
 from vard_http._config import Config
 from vard_http._replica import StartError
-from vard_http._storage.etcd_origin import has_etcd_files
+from vard_http._storage.etcd_origin import has_etcd_files, old_copies
 from vard_http._storage.set_aside import has_had_data
 from vard_http._storage.unfinished_restore import has_unfinished_restore
 from vard_http._util.logger import Logger
@@ -22,8 +22,9 @@ def choose_data_dir(config: Config) -> Config:
     if not config.etcd_default_dir:
         return config
     own, etcds = Path(config.data_dir), Path(config.etcd_default_dir)
+    has_etcds_data = has_etcd_files(etcds) or old_copies(etcds)
     # A standby may run beside the etcd that it follows.
-    if not (_is_used(etcds) or (has_etcd_files(etcds) and not config.standby_of)):
+    if not (_is_used(etcds) or (has_etcds_data and not config.standby_of)):
         return config
     if not _is_used(own):
         return replace(config, data_dir=config.etcd_default_dir)

@@ -11,6 +11,9 @@ from vard_http._util.files import atomic_write, is_present
 
 ORIGIN: Final = "vard.db-etcd"
 
+OLD_COPY: Final = "member.before-vard"
+"""etcd's `member/` gets this name after the first write. A later copy gets a number after it."""
+
 Origin = Mapping[str, str]
 """Maps the ID of each member of etcd to the fingerprint of its files at the time of the import."""
 
@@ -21,6 +24,12 @@ def has_etcd_files(data_dir: Path) -> bool:
         return any(is_present(data_dir / "member" / name) for name in ("snap", "wal"))
     except OSError as error:
         raise unusable(data_dir, error) from error
+
+
+def old_copies(data_dir: Path) -> list[Path]:
+    """Returns the directories to which etcd's files have been moved, the latest one last."""
+    copies = [*data_dir.glob(OLD_COPY), *data_dir.glob(f"{OLD_COPY}.[0-9]*")]
+    return sorted(copies, key=lambda copy: (len(copy.name), copy.name))
 
 
 def read_origin(data_dir: Path) -> Origin:

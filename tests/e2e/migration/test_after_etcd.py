@@ -3,6 +3,7 @@
 import itertools
 import json
 import shutil
+import subprocess
 
 import pytest
 
@@ -64,6 +65,26 @@ def test_a_move_that_was_interrupted_is_finished():
         (data_of(server) / "member").unlink()
         server.start()
         wait_until((data_of(server) / "member").is_file, "the file that stops etcd is back")
+
+
+@pytest.mark.parametrize("rejoins", [pytest.param("false", marks=pytest.mark.ci), "true"])
+def test_no_empty_store_is_founded_beside_etcds_old_files(rejoins):
+    with stopped_etcd() as server:
+        server.extra_flags += (f"--auto-rejoin={rejoins}",)
+        start_as("vard", server)
+        v2.write(server, "key", "new")
+        server.terminate()
+        data = data_of(server)
+        for path in data.glob("vard.db*"):
+            path.unlink()
+        server.spawn()
+        remedy = f"rm -f {data}/member && mv {data}/member.before-vard {data}/member"
+        wait_for_log(server, remedy)
+        server.kill()
+        assert not (data / "vard.db").exists()
+        subprocess.run(remedy, shell=True, check=True)
+        server.start()
+        assert v2.value_of(server, "key") == "old"
 
 
 def files_with_secret(*directories):

@@ -8,11 +8,8 @@ from typing import Final
 
 from vard_http._backup.errors import TransferError
 from vard_http._backup.etcd.files import EtcdFiles
-from vard_http._storage.etcd_origin import Origin
+from vard_http._storage.etcd_origin import OLD_COPY, Origin, old_copies
 from vard_http._util.files import atomic_write, fsync_directory, is_present
-
-OLD_COPY: Final = "member.before-vard"
-"""A later copy gets a number after this name."""
 
 _ETCDS_FILES: Final = ("*.wal", "*.snap", "*.broken", "*.snap.db", "db", "db.tmp*")
 
@@ -56,7 +53,7 @@ def erase(files: EtcdFiles) -> None:
     """
     if files.has_separate_wal and files.has_log():
         _empty_log(files)
-    for copy in [*files.data_dir.glob(OLD_COPY), *files.data_dir.glob(f"{OLD_COPY}.[0-9]*")]:
+    for copy in old_copies(files.data_dir):
         if (copy / "snap" / "db").exists() and not (
             files.has_separate_wal or (copy / "wal").exists()
         ):

@@ -59,6 +59,8 @@ class NoData:
     """It has never had data, and has --initial-cluster-state=existing."""
     has_unfinished_restore: bool = False
     """A restore has begun in its directory, and --initial-restore will not repeat it."""
+    etcds_copy: str = ""
+    """The path of etcd's old files, if the flags would found a cluster beside them."""
     incarnation: Incarnation | None = None
     """That of the old files."""
     backups: Backups = field(default_factory=NoNewerBackup)

@@ -11,6 +11,7 @@ class Cause(Enum):
 
     # Without data
     RESTORE_UNFINISHED = auto()
+    BESIDE_ETCDS_COPY = auto()
     ALREADY_BOOTSTRAPPED = auto()
     FOUNDER_REMOVED = auto()
     PEER_HAS_DATA = auto()

@@ -20,6 +20,17 @@ from vard_http._rejoin.start.outcomes import (
 def decide(local: NoData, flags: Flags, reports: Reports) -> Outcome:
     if local.has_unfinished_restore:
         return Exit(Cause.RESTORE_UNFINISHED)
+    outcome = _decide_by_reports(local, flags, reports)
+    if local.etcds_copy:
+        match outcome:
+            case JoinByFlags():
+                return Exit(Cause.BESIDE_ETCDS_COPY)
+            case Wait(Cause.NO_PEERS | Cause.ALL_DATA_LOST):
+                return Wait(Cause.BESIDE_ETCDS_COPY)
+    return outcome
+
+
+def _decide_by_reports(local: NoData, flags: Flags, reports: Reports) -> Outcome:
     peers = responses(reports)
     silent = tuple(url for url in reports if url not in peers)
     with_etcd = tuple(url for url, report in peers.items() if report.etcd_log is not None)
