@@ -10,12 +10,11 @@ from vard_http._backup.etcd import old_files
 from vard_http._backup.etcd.files import EtcdFiles
 from vard_http._config import Config
 from vard_http._replica import ServerReplica
-from vard_http._statemachine.members import MEMBERS, SYSTEM_PREFIX
+from vard_http._server.first_write import FirstWrite
 from vard_http._statemachine.protection import Protection
-from vard_http._statemachine.v2 import Directory
 from vard_http._statemachine.v2.auth_model import GUEST
 from vard_http._storage import StorageError
-from vard_http._storage.etcd_origin import has_etcd_files, read_origin
+from vard_http._storage.etcd_origin import has_etcd_files, old_copies, read_origin
 from vard_http._util.futures import shielded
 from vard_http._util.logger import Logger
 
@@ -41,6 +40,8 @@ class AfterEtcd:
             Path(config.data_dir), Path(config.wal_dir) if config.wal_dir else None
         )
         self._lock = asyncio.Lock()
+        self._first_write = FirstWrite(replica)
+        self._has_begun_move = bool(old_copies(self._files.data_dir)) and not self._had_files
 
     async def warn_of_closed_apis(self) -> None:
         if self._had_files:
@@ -51,14 +52,14 @@ class AfterEtcd:
     async def move_files(self) -> None:
         """Moves the files aside after the first write."""
         while True:
-            is_due = has_writes_since_import(self._replica)
+            is_due = self._has_begun_move or self._first_write.has_happened()
             if is_due and await self._try_to_move():
                 return
             await asyncio.sleep(RETRY_SECONDS if is_due else POLL_SECONDS)
 
     async def finish(self) -> None:
         """Catches up on a write that has arrived just before the member stops."""
-        if has_writes_since_import(self._replica):
+        if self._first_write.has_happened():
             await self._try_to_move()
 
     async def erase_files(self) -> None:
@@ -105,24 +106,3 @@ def closed_apis(protection: Protection, config: Config) -> Iterator[str]:
             "v2 now rejects clients without a login, because v3 has authentication; if etcd served"
             " v2 to such clients, set --unauthenticated-api=v2"
         )
-
-
-def has_writes_since_import(replica: ServerReplica) -> bool:
-    """Returns whether the store has changed by more than the members' starts and v2's TTLs.
-
-    It follows from the replicated state, so it also holds on a member that has got a snapshot.
-    """
-    members = replica.store.peek(MEMBERS)
-    if not isinstance(members, Directory):
-        return False
-    # The import has created this directory at etcd's last index.
-    first = members.node.created + 1
-    history = replica.store.history
-    has_v2_writes = history.start_index > first or any(
-        event.action != "expire" and not event.path.startswith(SYSTEM_PREFIX)
-        for event in history.since(first)
-    )
-    # Clients are served only after the first leader has begun an incarnation.
-    incarnation = replica.incarnation_guard.claim().incarnation
-    has_v3_writes = incarnation is not None and replica.mvcc.applied > incarnation.index
-    return has_v2_writes or has_v3_writes or replica.cluster.changed_at >= first

@@ -57,10 +57,37 @@ def test_the_first_write_stops_etcd_until_its_files_are_put_back(write):
         assert v3.get(server, "key") == "old"
 
 
-def test_a_move_that_was_interrupted_is_finished():
+@pytest.mark.ci
+def test_a_login_and_a_compaction_leave_etcds_files_in_place():
+    with start_server("etcd", ["--bcrypt-cost=4"]) as server:
+        revision = [v3.put(server, "a", value) for value in ("first", "second")][-1]
+        v3.enable_auth(server)
+        server.kill()
+        start_as("vard", server)
+        token = v3.log_in(server, "root")
+        assert "error" not in v3.post_v3(server, "kv/compaction", token=token, revision=revision)
+        for _ in range(2):
+            start_as("vard", server)  # A member that stops catches up on any write.
+            assert (data_of(server) / "member").is_dir()
+        v3.put(server, "a", "third", token=v3.log_in(server, "u"))
+        wait_for_log(server, "etcd's files are outdated now")
+
+
+def test_a_write_under_the_last_release_counts_after_the_upgrade():
+    with stopped_etcd() as server:
+        server.source = last_source()
+        start_as("vard", server)
+        v3.put(server, "key", "new")
+        server.source = None
+        start_as("vard", server)
+        wait_for_log(server, "etcd's files are outdated now")
+
+
+@pytest.mark.parametrize("write", ["v2", "lease"])
+def test_a_move_that_was_interrupted_is_finished(write):
     with stopped_etcd() as server:
         start_as("vard", server)
-        v2.write(server, "key", "new")
+        WRITES[write](server)
         server.terminate()
         (data_of(server) / "member").unlink()
         server.start()
