@@ -149,6 +149,18 @@ def test_a_purge_erases_etcds_files_and_the_last_release_starts_on_the_result(lo
             assert v3.get(server, "/secret") == "new"
 
 
+def test_a_rollback_needs_no_wal_dir_that_has_moved_with_etcds_files():
+    with stopped_etcd() as server:
+        server.extra_flags = (f"--wal-dir={data_of(server) / 'member/wal'}",)
+        start_as("vard", server)
+        v2.write(server, "key", "new")
+        start_as("vard", server)
+        server.source = last_source()
+        server.extra_flags = ()
+        server.restart()
+        assert v2.value_of(server, "key") == "new"
+
+
 def test_a_purge_fails_while_it_cannot_find_etcds_log(tmp_path):
     with start_server("etcd", [f"--wal-dir={tmp_path / 'wal'}"]) as server:
         store_and_overwrite_the_secret(server)
