@@ -10,6 +10,8 @@ Because reads are delayed first, they never cause a write to be rejected. While 
 or rejected, unread HTTP/2 streams are reset, and then the connections of stalled clients are
 closed. A client that keeps sending and reading is disconnected only if that has not freed enough.
 
+Reclaimable memory, which its owner can free at any time, counts only towards the last row.
+
 If one address causes the shortage, the first two rows do not apply to clients that hold little.
 """
 
@@ -104,6 +106,10 @@ class MemoryBudget:
         self.abandoned = Charges()
         self.unread_streams: dict[Abortable, UnreadStreams] = {}
         """Connections with unsent data on their streams register here."""
+        self.reclaimable_bytes = 0
+        """Is not part of `used_bytes`. See `set_reclaimable`."""
+        self._reclaimable: dict[Callable[[], object], int] = {}
+        self._is_reclaim_due = False
         self._reserved_bytes = 0
         self._backlog_bytes = 0
         self._closing_bytes = 0
@@ -117,6 +123,11 @@ class MemoryBudget:
     @property
     def used_bytes(self) -> int:
         return self._reserved_bytes + self.abandoned.size
+
+    @property
+    def is_used_up(self) -> bool:
+        """Returns whether usage and reclaimable memory together exceed the budget."""
+        return self.used_bytes - self._closing_bytes + self.reclaimable_bytes > self.limit
 
     @property
     def saturated(self) -> bool:
@@ -232,6 +243,8 @@ class MemoryBudget:
         if self.used_bytes > self.limit:
             self._close_stalled(self.limit)
             self._close_largest(self.limit)
+        if self._reclaimable:
+            self._reclaim_soon()
         if self._timer is None:
             self._timer = loop.call_later(CHECK_INTERVAL_SECONDS, self._tick)
         return True
@@ -242,6 +255,33 @@ class MemoryBudget:
         if usage is not None:
             self._closing_bytes -= usage.size if usage.closing else 0
             self._resize(usage, 0, 0)
+
+    def set_reclaimable(self, reclaim: Callable[[], object], size: int) -> None:
+        """Sets the size of the memory that `reclaim` can free. It may fill what is unused.
+
+        `reclaim` is called when the budget `is_used_up`. That happens in a callback of its own, so
+        it interrupts neither a write nor a reservation.
+        """
+        self.reclaimable_bytes += size - self._reclaimable.pop(reclaim, 0)
+        if size:
+            self._reclaimable[reclaim] = size
+            self._reclaim_soon()
+
+    def _reclaim_soon(self) -> None:
+        if self.is_used_up and not self._is_reclaim_due:
+            self._is_reclaim_due = True
+            asyncio.get_running_loop().call_soon(self._reclaim)
+
+    def _reclaim(self) -> None:
+        self._is_reclaim_due = False
+        for reclaim in list(self._reclaimable):
+            reclaim()
+
+    def is_stalled(self, connection: Abortable) -> bool:
+        """Returns whether the member has waited STALL_TIMEOUT_SECONDS for a client's progress."""
+        usage = self._usage.get(connection)
+        cutoff = asyncio.get_running_loop().time() - STALL_TIMEOUT_SECONDS
+        return usage is not None and usage.backlog > 0 and usage.last_progress <= cutoff
 
     def _resize(self, usage: _Usage, size: int, backlog: int) -> None:
         self._reserved_bytes += size - usage.size
@@ -284,12 +324,7 @@ class MemoryBudget:
 
     def _close_stalled(self, target: int) -> None:
         """Closes stalled connections, longest stalled first, until usage is at most `target`."""
-        cutoff = asyncio.get_running_loop().time() - STALL_TIMEOUT_SECONDS
-        stalled = [
-            (connection, usage)
-            for connection, usage in self._usage.items()
-            if usage.backlog and usage.last_progress <= cutoff
-        ]
+        stalled = [item for item in self._usage.items() if self.is_stalled(item[0])]
         self._close_until(target, sorted(stalled, key=lambda item: item[1].last_progress))
 
     def _close_largest(self, target: int) -> None:

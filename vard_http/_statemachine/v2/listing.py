@@ -19,6 +19,7 @@ from vard_http._statemachine.v2.event import (
     render_expiry,
     render_node,
 )
+from vard_http._statemachine.v2.retained import RetainedMemory
 from vard_http._statemachine.v2.tree import Directory, Node, Tree, split
 from vard_http._statemachine.v2.view import HIDDEN_MARKER, DirectoryView, ViewedDirectory
 
@@ -89,8 +90,14 @@ class ListingRenderer:
     explicit stack, because keys may be nested beyond the recursion limit.
     """
 
-    def __init__(self, listing: Listing) -> None:
-        self.view = DirectoryView(listing.tree, split(listing.path), recursive=listing.recursive)
+    def __init__(self, listing: Listing, retained: RetainedMemory | None = None) -> None:
+        """`retained` measures the replaced keys, together with those of other listings."""
+        self.view = DirectoryView(
+            listing.tree,
+            split(listing.path),
+            retained or RetainedMemory(),
+            recursive=listing.recursive,
+        )
         self.now = listing.now
         """Each `ttl` is relative to this time. It may be changed until `has_ttl`."""
         self.has_ttl = False

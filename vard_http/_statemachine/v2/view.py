@@ -5,11 +5,12 @@ beforehand. If the write changes an entry that the view shows, the view keeps th
 holds only what has been replaced within its own directory, and knows how much that is.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from typing import Final, NamedTuple
 
 import msgspec
 
+from vard_http._statemachine.v2.retained import RetainedMemory
 from vard_http._statemachine.v2.tree import (
     NODE_BYTES,
     Directory,
@@ -64,11 +65,13 @@ class ViewedDirectory(NamedTuple):
 class DirectoryView:
     """Shows the directory at `names`, and its descendants if `recursive`, until it is closed."""
 
-    def __init__(self, tree: Tree, names: list[bytes], *, recursive: bool) -> None:
+    def __init__(
+        self, tree: Tree, names: list[bytes], retained: RetainedMemory, *, recursive: bool
+    ) -> None:
         self.held_bytes = 0
-        """The memory of the replaced entries, which the tree would have freed."""
-        self.on_growth: Callable[[], object] | None = None
-        """Is called from within a write that has raised `held_bytes`. It must not raise."""
+        """The memory of the replaced entries, including those that other views hold too."""
+        self._retained = retained
+        self._held: list[object] = []
         self._source: Tree | Directory = tree
         """It becomes the directory itself once that has left the tree."""
         self._names = names
@@ -84,15 +87,20 @@ class DirectoryView:
         return ViewedDirectory(directory, self._changes)
 
     def close(self) -> None:
+        self._leave_tree()
+        self._retained.release(self._held)
+        self._held.clear()
+
+    def _leave_tree(self) -> None:
         if isinstance(self._source, Tree):
             self._source.remove_view(self)
 
     def detach(self) -> None:
         """Keeps the whole directory, which is about to leave the tree."""
         directory = self.top().directory
-        self.close()
+        self._leave_tree()
         self._source = directory
-        self._hold(size_of(directory))
+        self._hold(size_of(directory), directory)
 
     def preserve(self, names: Sequence[bytes], *, is_ttl_change: bool) -> None:
         """Keeps what a write of the entry at `names` is about to replace.
@@ -115,23 +123,23 @@ class DirectoryView:
             if not isinstance(child, Directory):
                 # A missing name is the new key, or the first directory that is created for it.
                 changes.entries[name] = child
-                self._hold(node_size(name, child) if child else len(name) + NODE_BYTES)
+                self._hold(node_size(name, child) if child else len(name) + NODE_BYTES, name, child)
                 return
             if not self._recursive:
                 changes.entries[name] = Directory(child.node, {}, child.epoch)
-                self._hold(node_size(name, child.node))
+                self._hold(node_size(name, child.node), name, changes.entries[name])
                 return
             if depth == len(names) and not is_ttl_change:
                 changes.entries[name] = child
-                self._hold(len(name) + size_of(child))
+                self._hold(len(name) + size_of(child), name, child)
                 return
             if name not in changes.below:
                 changes.below[name] = Changes()
-                self._hold(node_size(name, child.node))
+                self._hold(node_size(name, child.node), name, changes.below[name])
             directory, changes = child, changes.below[name]
         changes.node = changes.node or directory.node
 
-    def _hold(self, size: int) -> None:
+    def _hold(self, size: int, *objects: object) -> None:
         self.held_bytes += size
-        if self.on_growth is not None:
-            self.on_growth()
+        self._held += objects
+        self._retained.retain(objects)

@@ -42,6 +42,14 @@ class Link(asyncio.Transport):
             if before <= WRITE_BUFFER_BYTES < len(self._unread):
                 self.protocol.pause_writing()
 
+    def read_again(self):
+        """Takes what has been written meanwhile, and all that follows."""
+        unread, self._unread = bytes(self._unread), bytearray()
+        self.reads = True
+        self.receive(unread)
+        if len(unread) > WRITE_BUFFER_BYTES:
+            self.protocol.resume_writing()
+
     def close(self):
         if not self.closed:
             self.closed = True

@@ -13,8 +13,10 @@ from tests.simulated.fuzz.memory.clients import Http1, Http2
 from tests.simulated.fuzz.memory.testbed import running
 from vard_http._api.v2 import delivery
 from vard_http._api.v2.listings.service import CACHE_SECONDS
+from vard_http._listener.memory import Reservation
 from vard_http._statemachine.v2 import Event
 from vard_http._statemachine.v2.listing import ListingRenderer
+from vard_http._statemachine.v2.snapshot import encode_store_snapshot
 from vard_http._util import clocks
 
 pytestmark = pytest.mark.ci
@@ -47,10 +49,10 @@ async def bed(tmp_path, monkeypatch):
         yield bed
 
 
-def write(bed, keys, value_bytes, expires=None):
+def write(bed, keys, value_bytes, expires=None, directory=b"d"):
     """Changes the store of the only member directly, which is much faster than requests are."""
     for number in range(keys):
-        path = b"/1/d/%d" % number
+        path = b"/1/%b/%d" % (directory, number)
         bed.member.replica.store.set(path, b"v" * value_bytes, expires=expires, now=0)
 
 
@@ -104,44 +106,109 @@ async def test_the_ttl_in_a_repeated_listing_counts_down(bed, monkeypatch):
 @pytest.mark.parametrize("protocol", [Http1, Http2])
 async def test_replaced_values_count_and_end_the_reader_that_holds_them(bed, protocol):
     memory = bed.member.memory
-    write(bed, 300, 40_000)
+    write(bed, 450, 40_000)
     slow = await start(bed, LISTING, protocol, reads=False)
-    assert memory.used_bytes < 2 << 20
-    write(bed, 100, 40_000)
-    await run_loop(5)
-    assert memory.used_bytes > 100 * 40_000
+    assert memory.used_bytes + memory.reclaimable_bytes < 2 << 20
     write(bed, 300, 40_000)
     await run_loop(5)
+    assert memory.reclaimable_bytes > 300 * 40_000
     assert not slow.closed
-    await bed.advance(5)
+    write(bed, 450, 40_000)
     await until(lambda: slow.closed or (protocol is Http2 and slow.statuses.get(1) == "reset"))
     await until(lambda: memory.used_bytes < 1 << 20)
+    assert memory.reclaimable_bytes == 0
     assert not bed.member.replica.store._tree.views
+
+
+def delete(bed, directory=b"d"):
+    bed.member.replica.store.delete(b"/1/" + directory, recursive=True, now=0)
+
+
+def overwrite(bed):
+    write(bed, 300, 40_000)
+
+
+def install_snapshot(bed):
+    store = bed.member.replica.store
+    store.restore(encode_store_snapshot(store.freeze()))
+
+
+async def read_to_the_end(reader):
+    reader.read_again()
+    await until(lambda: reader.has_ended or reader.closed)
+    assert reader.has_ended
+
+
+@pytest.mark.parametrize("replace", [delete, overwrite, install_snapshot])
+async def test_keys_that_several_listings_hold_count_once(bed, replace):
+    write(bed, 300, 40_000)
+    readers = [await start(bed, LISTING, reads=False) for _ in range(5)]
+    replace(bed)
+    await run_loop(5)
+    assert not any(reader.closed for reader in readers)
+    for reader in readers:
+        await read_to_the_end(reader)
+        assert reader.received > 300 * 40_000
+    assert bed.member.memory.reclaimable_bytes == 0
+
+
+async def test_a_slow_reader_of_replaced_keys_delays_nobody_and_may_finish(bed):
+    write(bed, 300, 40_000)
+    write(bed, 20, 40_000, directory=b"other")
+    slow = await start(bed, LISTING, reads=False)
+    delete(bed)
+    await run_loop(5)
+    other = await start(bed, Call(b"GET", b"/v2/keys/other"))
+    assert other.status == 200
+    await bed.execute(put(b"large", bytes(400_000)))
+    await bed.advance(5)
+    await read_to_the_end(slow)
+
+
+async def test_replaced_keys_give_way_to_other_memory_and_stalled_readers_go_first(bed):
+    write(bed, 100, 40_000)
+    write(bed, 200, 40_000, directory=b"other")
+    stalled = await start(bed, LISTING, reads=False)
+    await bed.advance(4)
+    recent = await start(bed, Call(b"GET", b"/v2/keys/other"), reads=False)
+    delete(bed)
+    delete(bed, b"other")
+    await run_loop(5)
+    assert not stalled.closed
+    reservation = Reservation()
+    bed.member.memory.reserve(reservation, 5 << 20, None, server_bytes=5 << 20)
+    await until(lambda: stalled.closed)
+    await read_to_the_end(recent)
+    bed.member.memory.release(reservation)
 
 
 async def test_the_budget_may_close_several_listings_while_it_closes_one(bed):
     readers = []
-    write(bed, 300, 40_000)
+    write(bed, 450, 40_000)
     for _ in range(4):
         write(bed, 1, 40_000)
         readers.append(await start(bed, LISTING, reads=False))
     await bed.advance(4)
-    write(bed, 300, 40_000)
-    await until(lambda: sum(reader.closed for reader in readers) >= 3)
+    write(bed, 450, 40_000)
+    reservation = Reservation()
+    bed.member.memory.reserve(reservation, BUDGET_BYTES, None, server_bytes=BUDGET_BYTES)
+    bed.member.memory.release(reservation)
+    await until(lambda: all(reader.closed for reader in readers))
+    assert bed.member.memory.reclaimable_bytes == 0
 
 
-async def test_long_listings_wait_until_the_slowest_reader_is_disconnected(bed):
+async def test_long_listings_wait_until_a_stalled_reader_is_disconnected(bed):
     write(bed, 300, 40_000)
-    bed.member.replica.store.set(b"/1/short/k", b"", now=0)
-    slowest = await start(bed, LISTING, reads=False)
-    write(bed, 120, 40_000)
-    await run_loop(5)
+    write(bed, 600, 1, directory=b"short")
+    stalled = []
+    while not bed.member.memory.congested:
+        stalled.append(await start(bed, LISTING, reads=False))
     waiting = await start(bed, LISTING)
     short = await start(bed, Call(b"GET", b"/v2/keys/short"))
-    assert (waiting.status, short.status, slowest.closed) == (None, 200, False)
+    assert (waiting.status, short.status, stalled[0].closed) == (None, 200, False)
     await bed.advance(5)
     await until(lambda: waiting.has_ended)
-    assert slowest.closed
+    assert stalled[0].closed
 
 
 async def test_each_stream_gets_a_batch_in_one_write_and_others_run_in_between(bed, monkeypatch):

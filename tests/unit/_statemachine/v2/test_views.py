@@ -11,6 +11,7 @@ from tests.harness.tiers import first_in_smoke
 from vard_http._statemachine.v2 import Directory, Store, StoreError
 from vard_http._statemachine.v2 import listing as listing_module
 from vard_http._statemachine.v2.listing import ListingRenderer
+from vard_http._statemachine.v2.retained import RetainedMemory
 from vard_http._statemachine.v2.snapshot import encode_store_snapshot
 from vard_http._statemachine.v2.tree import NODE_BYTES
 
@@ -57,6 +58,7 @@ def test_listings_show_their_own_moment_whatever_is_written_between_slices(seed,
     monkeypatch.setattr(listing_module, "_NAMES_PER_SORT", 3)
     rng = random.Random(seed)
     store = Store()
+    retained = RetainedMemory()
     in_progress = []
     compared = 0
     for _ in range(4000):
@@ -64,7 +66,7 @@ def test_listings_show_their_own_moment_whatever_is_written_between_slices(seed,
         path = rng.choice([b"/1", draw_path(rng, 2)])
         if rng.random() < 0.1 and isinstance(store.peek(path), Directory):
             listing = store.get(path, rng.random() < 0.7, rng.random() < 0.5, now=NOW)
-            in_progress.append((listing, ListingRenderer(listing), listing.to_json(), []))
+            in_progress.append((listing, ListingRenderer(listing, retained), listing.to_json(), []))
         for each in list(in_progress):
             listing, renderer, expected, parts = each
             if rng.random() < 0.5:
@@ -76,6 +78,9 @@ def test_listings_show_their_own_moment_whatever_is_written_between_slices(seed,
                 assert normalize(b"".join(parts)) == normalize(expected)
                 compared += 1
     assert compared > 100
+    for _, renderer, _, _ in in_progress:
+        renderer.close()
+    assert retained.size == 0
 
 
 @pytest.mark.parametrize("seed", first_in_smoke(range(5)))
@@ -121,3 +126,19 @@ def test_a_listing_holds_each_replaced_key_of_its_directory_once_and_copies_noth
     assert 10_000 < view.held_bytes < 10_000 + 3 * NODE_BYTES
     store.delete(b"/1/listed", recursive=True, now=NOW)
     assert view.held_bytes > 20_000
+
+
+def test_views_of_nested_directories_count_each_key_once_until_its_last_view_closes():
+    store = Store()
+    for path in (b"/1/d/k", b"/1/d/a/k", b"/1/d/b/k"):
+        store.set(path, bytes(10_000), now=NOW)
+    retained = RetainedMemory()
+    paths = (b"/1", b"/1/d", b"/1/d/a", b"/1/d/b")
+    renderers = [ListingRenderer(store.get(path, True, now=NOW), retained) for path in paths]
+    store.set(b"/1/d/a/k", b"", now=NOW)
+    store.delete(b"/1/d", recursive=True, now=NOW)
+    values = []
+    for renderer in renderers:
+        values.append(retained.size // 10_000)
+        renderer.close()
+    assert (values, retained.size) == ([3, 3, 2, 1], 0)

@@ -11,6 +11,7 @@ from vard_http._api.v2.metering import MeteredRequest
 from vard_http._listener.memory import Abortable
 from vard_http._statemachine.v2 import Listing
 from vard_http._statemachine.v2.listing import ListingRenderer
+from vard_http._statemachine.v2.retained import RetainedMemory
 from vard_http._util import clocks
 
 PART_BYTES: Final = 256 << 10
@@ -25,7 +26,7 @@ _TTL_REUSE_NS: Final = 100_000_000
 
 @dataclass(eq=False, slots=True)
 class Reader:
-    """Follows one request through a result. Times are monotonic seconds."""
+    """Follows one request through a result."""
 
     request: MeteredRequest
     respond: Callable[[ListingResult, Reader], None] | None
@@ -33,21 +34,9 @@ class Reader:
     next_piece: int = 0
     connection: Abortable | None = None
     """Is known from when the response has begun."""
-    waiting_since: float | None = None
-    """Is set while it is the client's turn to read."""
-    _waited_seconds: float = 0.0
 
     def set_connection(self, connection: Abortable) -> None:
         self.connection = connection
-
-    def waited_seconds(self, now: float) -> float:
-        """Returns for how long, in all, the member has had to wait for this client."""
-        current = 0.0 if self.waiting_since is None else now - self.waiting_since
-        return self._waited_seconds + current
-
-    def stop_waiting(self) -> None:
-        self._waited_seconds = self.waited_seconds(clocks.monotonic())
-        self.waiting_since = None
 
 
 class ListingResult:
@@ -61,6 +50,7 @@ class ListingResult:
         self,
         listing: Listing,
         queue: ListingQueue,
+        retained: RetainedMemory,
         on_change: Callable[[ListingResult], None],
     ) -> None:
         self.key = key_of(listing)
@@ -75,8 +65,7 @@ class ListingResult:
         self._version = listing.version
         self._now = listing.now
         self._has_ttl = False
-        self._renderer: ListingRenderer | None = ListingRenderer(listing)
-        self._renderer.view.on_growth = self._report_soon
+        self._renderer: ListingRenderer | None = ListingRenderer(listing, retained)
         self._queue = queue
         self._on_change = on_change
         self._pieces: deque[bytes] = deque()
@@ -84,11 +73,10 @@ class ListingResult:
         """This many pieces have been dropped."""
         self._rendered: asyncio.Event | None = None
         """Exists while the next part is being rendered."""
-        self._is_report_due = False
 
     @property
     def replaced_bytes(self) -> int:
-        """Returns the memory of the keys that only this listing still needs."""
+        """Returns the memory of the replaced keys that it needs. Other results may share them."""
         return self._renderer.view.held_bytes if self._renderer else 0
 
     @property
@@ -130,24 +118,19 @@ class ListingResult:
             self.close()
         self._on_change(self)
 
-    def disconnect(self, reader: Reader) -> None:
-        """Frees what only this reader needs, and closes its connection."""
-        self.remove_reader(reader)
-        if reader.connection is not None:
-            reader.connection.abort()
-        elif reader.respond is not None:
-            self._respond(reader)  # Its stream fails at once.
-
     def abort(self) -> None:
-        """Disconnects all readers. The memory budget calls this."""
+        """Disconnects all readers, which frees the result's memory."""
         for reader in list(self.readers):
-            self.disconnect(reader)
+            self.remove_reader(reader)
+            if reader.connection is not None:
+                reader.connection.abort()
+            elif reader.respond is not None:
+                self._respond(reader)  # Its stream fails at once.
 
     def close(self) -> None:
         """Stops rendering, so that writes no longer have to keep anything for this listing."""
         if self._renderer is not None:
             self._renderer.close()
-            self._renderer.view.on_growth = None
             self._renderer = None
 
     def whole_body(self) -> bytes:
@@ -160,7 +143,6 @@ class ListingResult:
         sent_bytes = 0
         try:
             while True:
-                reader.stop_waiting()
                 if reader not in self.readers:
                     raise BufferError("the client read the listing too slowly")
                 if reader.next_piece < self._first_piece + len(self._pieces):
@@ -169,10 +151,8 @@ class ListingResult:
                     sent_bytes += len(piece)
                     self.has_progressed = True
                     self._on_change(self)
-                    reader.waiting_since = clocks.monotonic()
                     yield piece
                     if not reader.next_piece % (PART_BYTES // _PIECE_BYTES):
-                        reader.stop_waiting()
                         await asyncio.sleep(0)  # Sending does not yield if the client keeps up.
                 elif self.is_complete:
                     return
@@ -233,18 +213,7 @@ class ListingResult:
     def _respond(self, reader: Reader) -> None:
         respond, reader.respond = reader.respond, None
         assert respond is not None
-        reader.waiting_since = clocks.monotonic()
         respond(self, reader)
-
-    def _report_soon(self) -> None:
-        """Reports growth after the write that has caused it, which must not be interrupted."""
-        if not self._is_report_due:
-            self._is_report_due = True
-            asyncio.get_running_loop().call_soon(self._report_growth)
-
-    def _report_growth(self) -> None:
-        self._is_report_due = False
-        self._on_change(self)
 
 
 ListingKey = tuple[bytes, bool, bool]

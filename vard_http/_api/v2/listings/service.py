@@ -5,26 +5,23 @@
 | its JSON, while others may share it      | the cache, which has an eighth of the budget       |
 | other JSON that a reader has yet to take | unread data of its readers                         |
 | the names of the directories it is in    | unread data of its readers                         |
-| keys that were replaced since it began   | unread data of its readers                         |
+| keys that were replaced since it began   | reclaimable memory, once for all listings          |
 
-Once a quarter of the budget is unread, long listings wait, and the slowest reader is disconnected
-each second. Replaced keys can grow without any new listing. If they take a quarter while memory is
-short, all slow readers are disconnected at once, because large writes are then being rejected.
+The budget treats unread data as that of any other response. Replaced keys delay and reject nothing,
+but listings that hold them are disconnected when the whole budget is used up.
 """
 
 import asyncio
 from collections import OrderedDict
 from collections.abc import Callable
+from functools import partial
 from typing import Final
 
 from vard_http._api.v2.listings.queue import SHORT_SLICES, ListingQueue
 from vard_http._api.v2.listings.result import PART_BYTES, ListingKey, ListingResult, Reader, key_of
-from vard_http._listener.memory import (
-    CHECK_INTERVAL_SECONDS,
-    STALL_TIMEOUT_SECONDS,
-    MemoryBudget,
-)
+from vard_http._listener.memory import CHECK_INTERVAL_SECONDS, MemoryBudget
 from vard_http._statemachine.v2 import Listing
+from vard_http._statemachine.v2.retained import RetainedMemory
 from vard_http._util import clocks
 from vard_http._util.logger import Logger
 
@@ -37,7 +34,6 @@ CACHE_SECONDS: Final = 10.0
 """A result that nobody has asked for during this time is freed."""
 
 _CACHE_DIVISOR: Final = 8
-_UNREAD_DIVISOR: Final = 4
 _RESULT_OVERHEAD_BYTES: Final = 2 << 10
 _MAX_SHORT_KEYS: Final = 1024
 
@@ -57,10 +53,8 @@ class ListingService:
 
         Readers of a longer one would have to keep pace with each other.
         """
-        self._stale_bytes: dict[ListingResult, int] = {}
-        """Has each result with readers, and the part of its memory that grows as they lag."""
-        self._stale_size = 0
-        self._is_making_room = False
+        self._being_read: dict[ListingResult, None] = {}
+        self._retained = RetainedMemory(partial(memory.set_reclaimable, self._reclaim))
         self._waiting: dict[Callable[[], None], Reader] = {}
         self._timer: asyncio.TimerHandle | None = None
 
@@ -73,7 +67,7 @@ class ListingService:
         result, _ = self._cache.get(key, (None, 0.0))
         may_join = result is not None and (result.is_complete or key in self._short_keys)
         if result is None or not (may_join and result.serves(listing)):
-            result = ListingResult(listing, self._queue, self._account)
+            result = ListingResult(listing, self._queue, self._retained, self._account)
             # A short listing never waits, and only rendering it shows that it is short.
             for _ in range(SHORT_SLICES if self._memory.congested else 1):
                 if not result.is_complete and result.rendered_bytes < PART_BYTES:
@@ -153,53 +147,35 @@ class ListingService:
             self._account_readers(result)
         self._account_cache(result)
         self._account_readers(result)
-        if self._is_making_room:
-            return  # Each disconnection leads back here.
-        self._is_making_room = True
-        memory = self._memory
-        try:
-            while self._stale_size > memory.limit // _UNREAD_DIVISOR and memory.under_pressure:
-                if not self._disconnect_slowest():
-                    break
-        finally:
-            self._is_making_room = False
 
     def _account_readers(self, result: ListingResult) -> None:
         if not result.is_shared:
             result.drop_read_pieces()
-        self._stale_size -= self._stale_bytes.pop(result, 0)
         if not result.readers:
+            self._being_read.pop(result, None)
             self._memory.release(result)
             return
-        stale = result.replaced_bytes + (0 if result.is_shared else result.piece_bytes)
-        self._stale_bytes[result] = stale
-        self._stale_size += stale
+        self._being_read[result] = None
         progressed, result.has_progressed = result.has_progressed, False
         address = next(iter(result.readers)).request.address
-        size = stale + result.rendering_bytes
+        size = result.rendering_bytes + (0 if result.is_shared else result.piece_bytes)
         self._memory.reserve(result, size, None, progressed=progressed, address=address)
 
-    def _disconnect_slowest(self) -> bool:
-        """Disconnects the reader that has held the most memory for the longest time.
+    def _reclaim(self) -> None:
+        """Ends listings that hold replaced keys, until the budget is no longer used up.
 
-        Only those count for which the member has had to wait for STALL_TIMEOUT_SECONDS in all.
-        Returns whether there was one.
+        Stalled ones go first, and then those that are furthest behind the writes.
         """
-        now = clocks.monotonic()
-        candidates = [
-            (reader.waited_seconds(now) * (stale + result.rendering_bytes), stale, result, reader)
-            for result, stale in self._stale_bytes.items()
-            for reader in result.readers
-            if reader.waited_seconds(now) >= STALL_TIMEOUT_SECONDS
-        ]
-        if candidates:
-            *_, result, reader = max(candidates, key=lambda candidate: candidate[:2])
-            log.warning(
-                "listings exceed the clients' memory: disconnecting the slowest reader",
-                client=reader.request.address,
-            )
-            result.disconnect(reader)
-        return bool(candidates)
+        memory = self._memory
+        holders = [result for result in self._being_read if result.replaced_bytes]
+        holders.sort(key=lambda each: (memory.is_stalled(each), each.replaced_bytes), reverse=True)
+        for result in holders:
+            if memory.is_used_up and result.readers:
+                log.warning(
+                    "listings exceed the clients' memory: disconnecting a reader of replaced keys",
+                    client=next(iter(result.readers)).request.address,
+                )
+                result.abort()
 
     def _start_timer(self) -> None:
         if self._timer is None:
@@ -216,7 +192,5 @@ class ListingService:
             if reader.request.is_abandoned:
                 del self._waiting[wake]
                 self._memory.stop_waiting(wake)
-        if self._waiting and self._memory.congested:
-            self._disconnect_slowest()
         if self._cache or self._waiting:
             self._start_timer()
