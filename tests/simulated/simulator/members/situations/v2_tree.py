@@ -25,7 +25,7 @@ _EXPIRY_SECONDS = _SHORT_TTL + 1.2
 
 class _Tree(Situation):
     async def set_up(self):
-        self.world.patch.setattr(listing, "_FIELDS_PER_SLICE", 2 * listing._FIELDS_PER_FILE)
+        self.world.patch.setattr(listing, "_FILES_PER_SLICE", 2)
 
     @property
     def _nodes(self):
