@@ -54,7 +54,9 @@ def test_a_follower_that_catches_up_waits_for_its_disk():
             await asyncio.sleep(0.001)
             most = max(most, follower.replica.storage.unwritten_rows)
         assert 0 < most < KEYS / 2
-        assert follower.replica.machine.digest() == leader.replica.machine.digest()
+        digest = follower.replica.machine.digest()
+        await asyncio.sleep(0)  # Both digests together take as long as a step may.
+        assert digest == leader.replica.machine.digest()
 
     simulate(scenario, WITHOUT_SNAPSHOTS)
 

@@ -251,7 +251,7 @@ async def read_behind_queued_writes(world, send):
 def test_queued_writes_delay_no_read_and_time_out_from_their_arrival(send, monkeypatch):
     monkeypatch.setattr(costs, "PER_BYTE", 2e-6)  # One write fills the window.
     flush = Proposals.flush
-    monkeypatch.setattr(Proposals, "flush", lambda self: hangs or flush(self))
+    monkeypatch.setattr(Proposals, "flush", lambda self, room: hangs or flush(self, room))
     hangs = False
 
     def hang_and_send(api, host):

@@ -35,7 +35,10 @@ async def _followed(drill):
 
 @contextlib.asynccontextmanager
 async def other_cluster_at(world, host):
-    """As if the machine had been reinstalled, and had founded a cluster of its own."""
+    """As if the machine had been reinstalled, and had founded a cluster of its own.
+
+    It takes another peer port, because a member that its former peers call founds no cluster.
+    """
     host.stop()
     subnet = host.address.rpartition(".")[0]
     site = Site(world, "x", subnet, 0, {})
@@ -43,6 +46,8 @@ async def other_cluster_at(world, host):
         continue
     other.directory = other.flags["data-dir"] = world.root / "reinstalled"
     other.flags["initial-cluster-token"] = "reinstalled"
+    other.peer_url = f"http://{other.address}:2390"
+    other.flags["listen-peer-urls"] = other.flags["initial-advertise-peer-urls"] = other.peer_url
     site.hosts.append(other)
     site.configure("new")
     site.start()
