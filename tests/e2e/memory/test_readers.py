@@ -1,12 +1,13 @@
 """No reader kills or stalls a member, whatever it reads and however slowly.
 
-READS lists everything that holds memory for a client. A case draws some of them, each for a crowd
+READS lists everything that holds memory for a client. A case draws some of them, each for a group
 of fast, slow or stopped clients, beside writers that replace what is being read.
 """
 
 import asyncio
 import itertools
 import json
+import math
 import random
 import socket
 import threading
@@ -101,34 +102,34 @@ READS = {
 """Each returns the bytes that a client sends, given the position before the last round."""
 
 
-class Crowd(NamedTuple):
+class ReaderGroup(NamedTuple):
     read: str
     pace: str
     clients: int
 
 
 class Case(NamedTuple):
-    crowds: tuple[Crowd, ...]
+    groups: tuple[ReaderGroup, ...]
     keys: int = 800
     """Each API has this many keys."""
     value_bytes: int = 40_000
     rounds: int = 4
-    """In each, a further part of the crowds arrives, and up to 1,000 keys are overwritten."""
+    """In each, a further part of the groups arrives, and up to 1,000 keys are overwritten."""
     stay_seconds: float = 5
     """The readers stay this long after the last round, which is enough to count as stalled."""
 
     def reads_only(self, *prefixes):
-        return all(crowd.read.startswith(prefixes) for crowd in self.crowds)
+        return all(group.read.startswith(prefixes) for group in self.groups)
 
 
 def draw(seed):
     """Any len(READS) consecutive seeds begin with each read once."""
     rng = random.Random(seed)
     names = [list(READS)[seed % len(READS)], *rng.sample(list(READS), 2)]
-    crowds = [Crowd(names[0], pace, rng.choice([4, 32])) for pace in PACES]
-    crowds += [Crowd(name, rng.choice(PACES), rng.choice([4, 32, 100])) for name in names[1:]]
+    groups = [ReaderGroup(names[0], pace, rng.choice([4, 32])) for pace in PACES]
+    groups += [ReaderGroup(name, rng.choice(PACES), rng.choice([4, 32, 100])) for name in names[1:]]
     keys, value_bytes = rng.choice([(800, 40_000), (800, 40_000), (40_000, 20), (40, 700_000)])
-    return Case(tuple(crowds), keys, value_bytes)
+    return Case(tuple(groups), keys, value_bytes)
 
 
 class Position(NamedTuple):
@@ -181,7 +182,7 @@ async def read(port, request, pace, first_lines):
             data = await loop.sock_recv(connection, 12)
             first_lines.add(data)
             if pace == "stopped":
-                await asyncio.Event().wait()
+                await asyncio.sleep(math.inf)  # Its timer keeps the task from being collected.
             while data:
                 await asyncio.sleep(len(data) / SLOW_BYTES_PER_SECOND if pace == "slow" else 0)
                 async with asyncio.timeout(2):
@@ -234,11 +235,11 @@ def modest_client(server):
 
 def all_at_once(*prefixes):
     names = [name for name in READS if name.startswith(prefixes)]
-    return Case(tuple(Crowd(name, pace, 6) for name in names for pace in PACES), rounds=2)
+    return Case(tuple(ReaderGroup(name, pace, 6) for name in names for pace in PACES), rounds=2)
 
 
-SLOW_LISTINGS = Case((Crowd("v2-listing", "slow", 6),), rounds=6, stay_seconds=0)
-MANY_LISTINGS = Case(tuple(Crowd("v2-listing", pace, 48) for pace in PACES), 45_000, 20)
+SLOW_LISTINGS = Case((ReaderGroup("v2-listing", "slow", 6),), rounds=6, stay_seconds=0)
+MANY_LISTINGS = Case(tuple(ReaderGroup("v2-listing", pace, 48) for pace in PACES), 45_000, 20)
 
 
 @pytest.mark.parametrize(
@@ -256,11 +257,11 @@ def test_no_member_is_killed_and_a_modest_client_is_served(case):
     with cluster_in_cgroups(1, []) as cluster:
         (server,) = cluster.servers
         write(server, case, range(case.keys))
-        first_lines = {crowd.read: set() for crowd in case.crowds}
+        first_lines = {group.read: set() for group in case.groups}
         past = position_of(server)
         with modest_client(server), loop_in_thread() as start:
             for _ in range(case.rounds):
-                for name, pace, clients in case.crowds:
+                for name, pace, clients in case.groups:
                     for _ in range(clients // case.rounds):
                         start(read(server.port, READS[name](past), pace, first_lines[name]))
                 past = position_of(server)

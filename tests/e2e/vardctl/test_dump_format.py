@@ -30,6 +30,7 @@ _PATHS = st.lists(
 ).map(lambda segments: b"/" + b"/".join(segments))
 _VALUES = st.one_of(st.binary(max_size=20), st.text(max_size=20).map(str.encode))
 _TTLS = st.none() | st.integers(1, 2**63 - 1)
+_ENTRIES = st.builds(TreeEntry, st.none() | _VALUES, _TTLS, st.just(0))  # A dump has no indexes.
 
 
 def write_document(document, file_format):
@@ -45,9 +46,7 @@ def _without_children_of_files(tree: Tree) -> Tree:
     }
 
 
-_TREES = st.dictionaries(_PATHS, st.builds(TreeEntry, st.none() | _VALUES, _TTLS), max_size=6).map(
-    _without_children_of_files
-)
+_TREES = st.dictionaries(_PATHS, _ENTRIES, max_size=6).map(_without_children_of_files)
 
 
 @pytest.mark.parametrize("file_format", FORMATS)
