@@ -3,7 +3,7 @@
 from collections.abc import Callable, Sequence
 from typing import Final
 
-from vard_http._statemachine.v2.tree import NODE_BYTES, Directory, Node, node_size
+from vard_http._statemachine.v2.tree import NODE_BYTES, Directory, Node, node_size, size_of
 
 _REFERENCE_BYTES: Final = 48
 """Each view takes this much for each object that it refers to."""
@@ -25,6 +25,16 @@ class RetainedMemory:
         self._on_change = on_change
         self._references: dict[int, int] = {}
         """Has the number of references to each object, by its `id`."""
+        self._directory_sizes: dict[int, int] = {}
+
+    def size_of(self, directory: Directory) -> int:
+        """Returns the size of a directory that is about to be retained, with its descendants.
+
+        Each view of it asks, but measuring takes a walk through all of it.
+        """
+        if id(directory) not in self._directory_sizes:
+            self._directory_sizes[id(directory)] = size_of(directory)
+        return self._directory_sizes[id(directory)]
 
     def retain(self, objects: Sequence[object]) -> None:
         self._count(objects, 1)
@@ -42,6 +52,8 @@ class RetainedMemory:
             before = self._references.pop(id(each), 0)
             if after := before + step:
                 self._references[id(each)] = after
+            else:
+                self._directory_sizes.pop(id(each), None)
             if not (before and after):
                 size, subdirectories = _measure(each)
                 self.size += step * size

@@ -11,15 +11,7 @@ from typing import Final, NamedTuple
 import msgspec
 
 from vard_http._statemachine.v2.retained import RetainedMemory
-from vard_http._statemachine.v2.tree import (
-    NODE_BYTES,
-    Directory,
-    Node,
-    Tree,
-    locate,
-    node_size,
-    size_of,
-)
+from vard_http._statemachine.v2.tree import NODE_BYTES, Directory, Node, Tree, locate, node_size
 
 HIDDEN_MARKER: Final = ord("_")
 """A node whose name starts with this byte is omitted from listings, and so from views."""
@@ -100,7 +92,7 @@ class DirectoryView:
         directory = self.top().directory
         self._leave_tree()
         self._source = directory
-        self._hold(size_of(directory), directory)
+        self._hold(self._retained.size_of(directory), directory)
 
     def preserve(self, names: Sequence[bytes], *, is_ttl_change: bool) -> None:
         """Keeps what a write of the entry at `names` is about to replace.
@@ -131,7 +123,7 @@ class DirectoryView:
                 return
             if depth == len(names) and not is_ttl_change:
                 changes.entries[name] = child
-                self._hold(len(name) + size_of(child), name, child)
+                self._hold(len(name) + self._retained.size_of(child), name, child)
                 return
             if name not in changes.below:
                 changes.below[name] = Changes()

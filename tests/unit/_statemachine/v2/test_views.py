@@ -142,3 +142,26 @@ def test_views_of_nested_directories_count_each_key_once_until_its_last_view_clo
         values.append(retained.size // 10_000)
         renderer.close()
     assert (values, retained.size) == ([3, 3, 2, 1], 0)
+
+
+@pytest.mark.parametrize("listed", [b"/1", b"/1/d"])
+def test_the_deletion_of_a_directory_walks_it_no_more_often_for_many_views(listed):
+    class Children(dict):
+        walks = 0
+
+        def values(self):
+            self.walks += 1
+            return super().values()
+
+    def count_walks(views):
+        store = Store()
+        store.set(b"/1/d/k", b"", now=NOW)
+        directory = store.peek(b"/1/d")
+        directory.children = Children(directory.children)
+        retained = RetainedMemory()
+        for _ in range(views):
+            ListingRenderer(store.get(listed, True, now=NOW), retained)
+        store.delete(b"/1/d", recursive=True, now=NOW)
+        return directory.children.walks
+
+    assert count_walks(views=10) == count_walks(views=1)
