@@ -76,7 +76,7 @@ async def states_of(replica: ServerReplica, query: HistoryQuery) -> States:
         # A member's own records, such as its name at a start, are made without a doubt.
         others += [
             TimedChange(event.index, event.now)
-            for event in replica.store.freeze().history
+            for event in replica.store.history.since(0)
             if event.path.startswith(USER_KEYS_PREFIX)
         ]
         others += await complete_since(replica)
