@@ -12,7 +12,7 @@ from weakref import WeakKeyDictionary
 from vard_http._gocompat.encoding import KEYS_PREFIX
 from vard_http._replica.settings import ReplicaSettings
 from vard_http._replica.write_limits import (
-    AT_FAULT_LEVEL,
+    FULL_LEVEL,
     HELD_APPLY_LEVEL,
     HELD_LEVEL,
     HELD_LOCK_LEVEL,
@@ -260,7 +260,7 @@ class KeyMemory:
             self._credit_bytes -= size
             return True
         room = min(self.limit.for_keys() - self.used_bytes, self.room_beside_deleted())
-        is_full = not self.fits(AT_FAULT_LEVEL, HELD_LEVEL)
+        is_full = not self.fits(FULL_LEVEL, HELD_LEVEL)
         if is_full != self._was_full:
             self._was_full = is_full
             self._log_change()

@@ -5,6 +5,7 @@ from collections.abc import Callable
 from typing import Final
 
 from vard_http._replica.disk.old_backups import OldBackups
+from vard_http._replica.write_limits import Verdict, judge_write
 from vard_http._statemachine import Machine
 from vard_http._storage import FreeSpace
 from vard_http._util.logger import Logger
@@ -40,7 +41,7 @@ def free_bytes(directory: str) -> int:
 
 
 class Quota:
-    """Decides whether a write fits, before the write is proposed.
+    """Measures the space, and lets `judge_write` decide on a write before it is proposed.
 
     There are two limits. The first is `limit` bytes of stored data, as counted by the state
     machine; 0 disables it. The second is the disk, which must keep enough space for the log and for
@@ -95,7 +96,7 @@ class Quota:
         self._total_space_bytes = self._wal_space_bytes + pages
         self._accepted_bytes = self._in_flight()
         """The measured space may not reflect this much data yet."""
-        self.disk_room_bytes = self._available_bytes()
+        self.disk_room_bytes = self._disk_capacity() - self._accepted_bytes
         self.low_on_space = (
             self._total_space_bytes - self._machine.snapshot_bytes < 2 * RESERVE_BYTES
         )
@@ -111,14 +112,14 @@ class Quota:
         if size <= self._limit_credit_bytes:
             self._limit_credit_bytes -= size
         elif self.limit:
-            available = self.limit - self._machine.stored_bytes - self._in_flight()
-            if size > available:
+            used = self._machine.stored_bytes + self._in_flight()
+            if judge_write(self.limit, used, growth=size) is Verdict.FULL:
                 self._limit_credit_bytes = 0
                 self._rejected_for_limit_bytes = size
                 self._note_rejection()
                 return True
             self._rejected_for_limit_bytes = 0
-            self._limit_credit_bytes = (available - size) // CREDIT_DIVISOR
+            self._limit_credit_bytes = (self.limit - used - size) // CREDIT_DIVISOR
         return self.rejects_for_disk(size)
 
     def rejects_for_disk(self, size: int) -> bool:
@@ -128,8 +129,8 @@ class Quota:
         if size <= self._disk_credit_bytes:
             self._disk_credit_bytes -= size
             return False
-        self.disk_room_bytes = self._available_bytes()
-        if size > self.disk_room_bytes:
+        self.disk_room_bytes = self._disk_capacity() - self._accepted_bytes
+        if self._exceeds_disk(size):
             self._disk_credit_bytes = 0
             self._rejected_for_disk_bytes = size
             self._note_rejection()
@@ -148,14 +149,15 @@ class Quota:
     @property
     def alarm(self) -> bool:
         """Returns whether the disk is full, or the last rejected write still would not fit."""
-        lacks_disk = self._rejected_for_disk_bytes > max(0, self._available_bytes())
-        return self.disk_full or lacks_disk or self.is_at_limit
+        size = self._rejected_for_disk_bytes
+        return self.disk_full or (size > 0 and self._exceeds_disk(size)) or self.is_at_limit
 
     @property
     def is_at_limit(self) -> bool:
         """Returns whether `limit`, rather than the disk, is the cause of the alarm."""
-        remaining = self.limit - self._machine.stored_bytes
-        return self.limit > 0 and self._rejected_for_limit_bytes > max(0, remaining)
+        size = self._rejected_for_limit_bytes
+        verdict = judge_write(self.limit, self._machine.stored_bytes, growth=size)
+        return self.limit > 0 and size > 0 and verdict is Verdict.FULL
 
     @property
     def fits_snapshot(self) -> bool:
@@ -170,10 +172,14 @@ class Quota:
     @property
     def room_beside_expendable_bytes(self) -> int:
         """Returns how many bytes writes may add before the expendable data has to go."""
-        return self._room_bytes(self._machine.snapshot_bytes - self.expendable_bytes)
+        snapshot_bytes = self._machine.snapshot_bytes - self.expendable_bytes
+        return self._capacity_beside(snapshot_bytes) - self._accepted_bytes
 
-    def _available_bytes(self) -> int:
-        """Returns how many bytes a write may add to the disk. The result can be negative.
+    def _exceeds_disk(self, size: int) -> bool:
+        return judge_write(self._disk_capacity(), self._accepted_bytes, growth=size) is Verdict.FULL
+
+    def _disk_capacity(self) -> int:
+        """Returns how many bytes writes may add after the last `refresh`. It can be negative.
 
         Writes can outrun the dropping of expendable data. So that needs no room for a copy, and the
         space that it takes counts as room for a copy of the rest.
@@ -181,15 +187,15 @@ class Quota:
         needed = self._machine.snapshot_bytes
         if self.expendable_bytes:
             needed = max(self._machine.own_snapshot_bytes, needed - 2 * self.expendable_bytes)
-        return self._room_bytes(needed)
+        return self._capacity_beside(needed)
 
-    def _room_bytes(self, snapshot_bytes: int) -> int:
+    def _capacity_beside(self, snapshot_bytes: int) -> int:
         snapshot = max(0, snapshot_bytes - self.snapshot_written)
         available = min(
             self._wal_space_bytes - WAL_RESERVE_BYTES,
             self._total_space_bytes - RESERVE_BYTES - snapshot,
         )
-        return available // DISK_COPIES - self._accepted_bytes
+        return available // DISK_COPIES
 
     def _log_fields(self) -> dict[str, int]:
         return {

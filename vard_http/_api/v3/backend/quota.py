@@ -34,6 +34,7 @@ from vard_http._protobuf.messages import (
 from vard_http._protobuf.protobuf import Message, encode
 from vard_http._replica import ReplicaError, ServerReplica
 from vard_http._replica.callbacks import run_callback
+from vard_http._replica.write_limits import DISARM_LEVEL, FULL_LEVEL, Verdict, judge_write
 from vard_http._statemachine.mvcc import errors
 from vard_http._statemachine.mvcc.bulk_writes import BulkWrite, Fit
 from vard_http._statemachine.mvcc.errors import StatusError
@@ -52,9 +53,6 @@ from vard_http._util.memory_limit import index_bytes
 from vard_http._util.sizes import MAX_ACCOUNT_BYTES
 
 log = Logger("quota")
-
-DISARM_BELOW_FRACTION: Final = 0.9
-"""The alarm is disarmed only below this share of the quota, so that it does not flap."""
 
 IN_FLIGHT_DIVISOR: Final = 16
 """One member's writes in flight may take 1/16 of the remaining space, or be a single write."""
@@ -290,12 +288,16 @@ class SpaceQuota:
     def _check_alone(self, request: Message) -> StatusError | None:
         """Decides by the up-to-date size, while this member has no write in flight."""
         size = self._current_growth(request)
-        if self._replica.mvcc.size + size <= self._quota_bytes:
+        if self._fits(size):
             return None
         # A write that can never fit must not keep the alarm raised forever.
         self._rejected_bytes = min(size, self._quota_bytes // 2)
         self._raise_alarm()
         return errors.NO_SPACE.error()
+
+    def _fits(self, growth: int = 0, level: float = FULL_LEVEL) -> bool:
+        size = self._replica.mvcc.size
+        return judge_write(self._quota_bytes, size, growth=growth, live_level=level) is Verdict.FITS
 
     def check_growth(self) -> None:
         """Raises the alarm if the store has grown beyond the quota, by the up-to-date size.
@@ -303,7 +305,7 @@ class SpaceQuota:
         This catches writes that entered the log through other members.
         """
         size = self._replica.mvcc.size
-        self._has_grown = size > self._quota_bytes and (self._has_grown or size > self._last_size)
+        self._has_grown = (self._has_grown or size > self._last_size) and not self._fits()
         self._last_size = size
         if self._has_grown and self._growth_check is None:
             self._growth_check = asyncio.create_task(self._confirm_growth())
@@ -314,7 +316,7 @@ class SpaceQuota:
         if error is not None:
             return  # The next `check_growth` tries again.
         self._has_grown = False
-        if self._replica.mvcc.size > self._quota_bytes:
+        if not self._fits():
             self._raise_alarm()
 
     async def _update_size(self) -> ReplicaError | None:
@@ -335,11 +337,8 @@ class SpaceQuota:
         store = replica.mvcc
         if not (store.alarms.raised and replica.settings.auto_disarm_nospace):
             return
-        if store.size > self._quota_bytes * DISARM_BELOW_FRACTION:
-            return
-        if store.size + self._rejected_bytes > self._quota_bytes:
-            return
-        self._disarm(store.alarms.members(AlarmType.NOSPACE))
+        if self._fits(level=DISARM_LEVEL) and self._fits(self._rejected_bytes):
+            self._disarm(store.alarms.members(AlarmType.NOSPACE))
 
     def _disarm(self, alarmed_members: Iterable[int]) -> None:
         """Proposes to disarm this member's NOSPACE alarm, if it is among those.

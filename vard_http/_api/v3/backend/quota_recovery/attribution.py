@@ -13,7 +13,7 @@ from vard_http._api.common.accounting.prefixes import parent_of, prefix_of
 from vard_http._api.v3.backend.quota_recovery import policy
 from vard_http._api.v3.backend.quota_recovery.policy import SMALL_BYTES, Put, Usage
 from vard_http._replica.write_limits import (
-    AT_FAULT_LEVEL,
+    FULL_LEVEL,
     LOCK_LEVEL,
     RESERVE,
     RESERVE_LEVEL,
@@ -56,12 +56,12 @@ class Fault(NamedTuple):
         if put.old_size:
             if put.new_size - put.old_size <= SMALL_BYTES:
                 return UPDATE_LEVEL
-            return AT_FAULT_LEVEL if is_writing else RESERVE_LEVEL
+            return FULL_LEVEL if is_writing else RESERVE_LEVEL
         if policy.is_lock(put.new_size, put.lease) and not prefixes & self.leasing:
             return LOCK_LEVEL
         if not prefixes & self.creating:
             return RESERVE_LEVEL
-        return AT_FAULT_LEVEL if is_writing else SUSPECT_LEVEL
+        return FULL_LEVEL if is_writing else SUSPECT_LEVEL
 
 
 def find_fault(sample: Sequence[SampledKey], usage: Usage) -> Fault:

@@ -19,7 +19,7 @@ from vard_http._protobuf.protobuf import Message
 from vard_http._replica import ReplicaError, ServerReplica
 from vard_http._replica.callbacks import run_callback
 from vard_http._replica.write_limits import (
-    AT_FAULT_LEVEL,
+    FULL_LEVEL,
     HELD_LEVEL,
     HELD_LOCK_LEVEL,
     LOCK_LEVEL,
@@ -191,7 +191,7 @@ class RecoveringQuota(SpaceQuota):
         growth_of = partial(measuring.growth_of, resource=monitor.resource)
         puts = list(filter(growth_of, measuring.puts_of(self._replica.mvcc.revisions, request)))
         growth = sum(map(growth_of, puts))
-        if not puts or judge(growth=growth, live_level=AT_FAULT_LEVEL) is Verdict.FITS:
+        if not puts or judge(growth=growth, live_level=FULL_LEVEL) is Verdict.FITS:
             return False
         max_level = min(map(monitor.fault.max_level, puts))
         if not monitor.is_current:
@@ -239,4 +239,4 @@ async def _assured_level(monitor: ResourceMonitor, prefix: bytes) -> float:
     overlaps = any(prefix.startswith(other) or other.startswith(prefix) for other in at_fault)
     # With more room below the capacity, these keys would become the ones that have filled it.
     would_fill = monitor.usage().level <= 1 - MIN_SHARE
-    return AT_FAULT_LEVEL if overlaps or would_fill else RESERVE_LEVEL
+    return FULL_LEVEL if overlaps or would_fill else RESERVE_LEVEL
