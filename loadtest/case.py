@@ -61,11 +61,22 @@ class Bench:
         return self.server.name.startswith(VARD.name)
 
     def cluster(
-        self, size: int = 3, flags: Sequence[str] = (), certificates: Path | None = None
+        self,
+        size: int = 3,
+        flags: Sequence[str] = (),
+        certificates: Path | None = None,
+        *,
+        client_cert_auth: bool = True,
     ) -> Cluster:
         """Returns a cluster that runs for the duration of a `with` block."""
         cluster = Cluster(
-            self.server, size, self.data, flags, certificates, sync_ms=self.sync_ms or None
+            self.server,
+            size,
+            self.data,
+            flags,
+            certificates,
+            sync_ms=self.sync_ms or None,
+            client_cert_auth=client_cert_auth,
         )
         self._clusters.append(cluster)
         return cluster

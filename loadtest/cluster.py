@@ -57,7 +57,7 @@ class Member:
         self._listen_peer_url = f"{scheme}://127.0.0.1:{self.peer_port}"
         self.peer_url = self._listen_peer_url
         self.data = directory / name
-        self._client_url = f"{scheme}://127.0.0.1:{self.port}"
+        self.url = f"{scheme}://127.0.0.1:{self.port}"
         self._log = directory / f"{name}.log"
         self._process: subprocess.Popen[bytes] | None = None
         self.sync_file = directory / f"{name}.sync-ms"
@@ -81,8 +81,8 @@ class Member:
         own_flags = [
             f"--name={self.name}",
             f"--data-dir={self.data}",
-            f"--listen-client-urls={self._client_url}",
-            f"--advertise-client-urls={self._client_url}",
+            f"--listen-client-urls={self.url}",
+            f"--advertise-client-urls={self.url}",
             f"--listen-peer-urls={self._listen_peer_url}",
             f"--initial-advertise-peer-urls={self.peer_url}",
         ]
@@ -124,8 +124,8 @@ class Cluster:
     """Runs new members for the duration of a `with` block, then deletes their data.
 
     With `certificates`, a directory that has ca, member and client as .crt and .key, clients and
-    peers use mutual TLS. The members are killed when the thread that started them exits, so use the
-    main thread.
+    peers use mutual TLS. Without `client_cert_auth`, clients need no certificate. The members are
+    killed when the thread that started them exits, so use the main thread.
     """
 
     def __init__(
@@ -137,6 +137,7 @@ class Cluster:
         certificates: Path | None = None,
         link_to: Callable[[int], str] | None = None,
         sync_ms: float | None = None,
+        client_cert_auth: bool = True,
     ) -> None:
         """`link_to` returns the URL by which the other members reach a peer port.
 
@@ -158,7 +159,7 @@ class Cluster:
         self._flags = [
             _initial_cluster(self.members),
             f"--initial-cluster-token={self._directory.name}",
-            *(_tls_flags(certificates) if certificates else ()),
+            *(_tls_flags(certificates, client_cert_auth) if certificates else ()),
             *flags,
         ]
 
@@ -209,7 +210,7 @@ class Cluster:
 
     def leader(self) -> Member:
         """Returns the leader, which needs the v2 API. Raises NoLeader if there is none for 10 s."""
-        _, port = find_leader(self.addresses)
+        _, port = find_leader(self.addresses, tls=self._tls)
         return next(member for member in self.members if member.port == port)
 
     def follower(self) -> Member:
@@ -250,14 +251,13 @@ def _initial_cluster(members: Sequence[Member]) -> str:
     return "--initial-cluster=" + ",".join(f"{each.name}={each.peer_url}" for each in members)
 
 
-def _tls_flags(certificates: Path) -> list[str]:
-    settings = (
-        f"cert-file={certificates}/member.crt",
-        f"key-file={certificates}/member.key",
-        f"trusted-ca-file={certificates}/ca.crt",
-        "client-cert-auth=true",
-    )
-    return [prefix + setting for prefix in ("--", "--peer-") for setting in settings]
+def _tls_flags(certificates: Path, client_cert_auth: bool) -> list[str]:
+    own = (f"cert-file={certificates}/member.crt", f"key-file={certificates}/member.key")
+    mutual = (*own, f"trusted-ca-file={certificates}/ca.crt", "client-cert-auth=true")
+    return [
+        *(f"--{setting}" for setting in (mutual if client_cert_auth else own)),
+        *(f"--peer-{setting}" for setting in mutual),
+    ]
 
 
 def _client_context(certificates: Path) -> ssl.SSLContext:
@@ -266,21 +266,23 @@ def _client_context(certificates: Path) -> ssl.SSLContext:
     return context
 
 
-def find_leader(addresses: Sequence[tuple[str, int]], seconds: float = 10.0) -> tuple[str, int]:
+def find_leader(
+    addresses: Sequence[tuple[str, int]], seconds: float = 10.0, tls: ssl.SSLContext | None = None
+) -> tuple[str, int]:
     """Finds the leader by /v2/stats/self, as vard's benchmark does. Raises NoLeader."""
     deadline = time.monotonic() + seconds
     while True:
         for host, port in addresses:
-            if _leads(host, port):
+            if _leads(host, port, tls):
                 return host, port
         if time.monotonic() > deadline:
             raise NoLeader(f"none of {addresses} leads")
         time.sleep(0.1)
 
 
-def _leads(host: str, port: int) -> bool:
+def _leads(host: str, port: int, tls: ssl.SSLContext | None) -> bool:
     try:
-        response = request(port, "GET", "/v2/stats/self", timeout=2.0, host=host)
+        response = request(port, "GET", "/v2/stats/self", timeout=2.0, host=host, tls=tls)
     except RequestFailed:
         return False
     return response.status == 200 and response.json()["state"] == "StateLeader"

@@ -112,6 +112,8 @@ def main(arguments: Sequence[str] | None = None) -> int:
     except KeyboardInterrupt:
         print("Interrupted; --resume continues", file=sys.stderr)
         status = _INTERRUPTED_STATUS
+    rows = [row for group in groups for row in group.rows]
+    print(report.overview(results, rows, list(dict.fromkeys(step.sync_ms for step in steps))))
     print(f"The report is in {report.write(results, options.out, options.page)}", file=sys.stderr)
     return status
 

@@ -4,7 +4,7 @@ import argparse
 import math
 import sys
 from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from operator import attrgetter
 from pathlib import Path
@@ -39,6 +39,18 @@ _MAX_MESSAGE_CHARACTERS = 200
 _LEGEND = "\n".join(pairs.LEGEND)
 
 SUMMARY_ROWS: Mapping[Suite, Mapping[str, str]] = {
+    "v2": {
+        "v2-get-64": "v2 GETs on 64 connections",
+        "v2-get-app": "The same GETs, all through the aiohttp application",
+        "v2-real-get": "v2 GETs of real values",
+        "v2-connect": "v2 GETs, each on a new connection",
+        "v2-put-64": "v2 PUTs on 64 connections",
+        "v2-real-put": "v2 PUTs of real values",
+        "v2-put-1": "v2 PUTs on one connection",
+        "v2-single-get": "One member: v2 GETs of real values",
+        "v2-single-put": "One member: v2 PUTs of real values",
+        "v2-list": "One member: v2 listings of 100 keys",
+    },
     "v3": {
         "k8s": "Kubernetes' mix of requests from 64 clients",
         "get-1000": "Gets from 1,000 clients",
@@ -53,10 +65,6 @@ SUMMARY_ROWS: Mapping[Suite, Mapping[str, str]] = {
         "memory": "Peak memory of a member with 150 MB of data",
         "large-restart": "Restart with 400,000 keys of 2 KB",
         "large-join": "A new member catches up with 400,000 keys of 2 KB",
-    },
-    "v2": {
-        "v2-get-64": "v2 GETs on 64 connections",
-        "v2-put-64": "v2 PUTs on 64 connections",
     },
 }
 """Names the rows of the manual's page, each with a title that is clear without its group."""
@@ -136,6 +144,26 @@ def _summary_line(results: Results, row: Row, etcd: str) -> dict[str, str]:
         "etcd": value.figure("theirs"),
         "ratio": value.ratio(),
     }
+
+
+def overview(results: Results, rows: Sequence[Row], disks: Sequence[float]) -> str:
+    """Returns a short table of these rows for each disk and reference, aligned for a terminal."""
+    parts = []
+    for sync_ms in disks:
+        on_disk = results.on_disk(sync_ms)
+        for reference in _references(on_disk, rows) or [""]:
+            servers = {VARD.name, reference}
+            measured = [row for row in rows if servers & set(on_disk.servers({row.name}))]
+            if lines := [_overview_line(on_disk, row, reference) for row in measured]:
+                heading = _heading(f"Measured {_disk(sync_ms)}", reference)
+                parts += [f"{heading}:", _table(lines, text_columns=3, write=page.aligned_table)]
+    return _paragraphs(*parts)
+
+
+def _overview_line(results: Results, row: Row, reference: str) -> dict[str, str]:
+    line = _line(results, row, reference)
+    columns = ("row", "workload", "unit", VARD.name, reference, "ratio", "CPU µs/op")
+    return {column: line[column] for column in columns}
 
 
 def describe_setup(results: Results) -> str:
@@ -248,10 +276,12 @@ def _heading(title: str, reference: str) -> str:
     return f"{title}, compared with {reference}" if reference else title
 
 
-def _table(lines: Sequence[Mapping[str, str]], text_columns: int) -> str:
+def _table(
+    lines: Sequence[Mapping[str, str]], text_columns: int, write: Callable[..., str] = page.table
+) -> str:
     """Returns the table without its empty columns."""
     columns = [column for column in lines[0] if any(line[column] for line in lines)]
-    return page.table(columns, ([line[each] for each in columns] for line in lines), text_columns)
+    return write(columns, ([line[each] for each in columns] for line in lines), text_columns)
 
 
 def _line(results: Results, row: Row, reference: str) -> dict[str, str]:

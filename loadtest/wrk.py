@@ -3,9 +3,12 @@
 import re
 import shutil
 import subprocess
-from collections.abc import Sequence
+from collections.abc import Iterable, Mapping
 from pathlib import Path
+from tempfile import NamedTemporaryFile
 from typing import NamedTuple
+
+from loadtest.client import FORM
 
 SCRIPTS = Path(__file__).parent / "wrk"
 
@@ -16,6 +19,14 @@ _TOTAL = re.compile(r"^\s*(\d+) requests in ([\d.]+)(us|ms|s|m|h),", re.MULTILIN
 _PERCENTILE = re.compile(r"^\s+(50|99)%\s+([\d.]+)(us|ms|s|m|h)\s*$", re.MULTILINE)
 _ERROR_RESPONSES = re.compile(r"Non-2xx or 3xx responses: (\d+)")
 _SOCKET_ERRORS = re.compile(r"Socket errors: connect (\d+), read (\d+), write (\d+), timeout (\d+)")
+
+
+class Request(NamedTuple):
+    """One HTTP request. No field has a tab or a line break."""
+
+    method: str
+    target: str
+    body: str = ""
 
 
 class LoadResult(NamedTuple):
@@ -55,26 +66,39 @@ def parse(output: str) -> LoadResult:
 
 
 def run(
-    port: int, script: str, arguments: Sequence[object], *, connections: int, seconds: int
+    url: str,
+    requests: Iterable[Request],
+    headers: Mapping[str, str],
+    *,
+    connections: int,
+    seconds: int,
 ) -> LoadResult:
-    """Saturates 127.0.0.1:port from one thread. Raises WrkFailed."""
-    return parse(_output(port, script, arguments, connections, seconds))
+    """Saturates a server with random ones of the requests, from one thread. Raises WrkFailed."""
+    return parse(_output("random.lua", url, requests, headers, connections, seconds))
 
 
-def write_keys(port: int, keys: int, size: int) -> None:
-    """Creates the keys that the scripts use, with values of `size` bytes. Raises WrkFailed."""
-    output = _output(port, "fill.lua", (keys, size), _FILL_CONNECTIONS, _FILL_TIMEOUT_SECONDS)
+def create_keys(url: str, puts: Iterable[Request]) -> None:
+    """Sends v2's PUTs until each has created its key, which must not exist. Raises WrkFailed."""
+    output = _output("fill.lua", url, puts, FORM, _FILL_CONNECTIONS, _FILL_TIMEOUT_SECONDS)
     if _TOTAL.search(output):  # The script exits before this summary, unless keys are missing.
         raise WrkFailed(output)
 
 
 def _output(
-    port: int, script: str, arguments: Sequence[object], connections: int, seconds: int
+    script: str,
+    url: str,
+    requests: Iterable[Request],
+    headers: Mapping[str, str],
+    connections: int,
+    seconds: int,
 ) -> str:
     options = ["-t1", f"-c{connections}", f"-d{seconds}s", "--latency", "--timeout", "10s"]
-    target = ["-s", str(SCRIPTS / script), f"http://127.0.0.1:{port}"]
-    command = ["wrk", *options, *target, "--", *map(str, arguments)]
-    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    options += [f"--header={name}: {value}" for name, value in headers.items()]
+    with NamedTemporaryFile("w") as file:
+        file.writelines("\t".join(request) + "\n" for request in requests)
+        file.flush()
+        command = ["wrk", *options, "-s", str(SCRIPTS / script), url, "--", file.name]
+        done = subprocess.run(command, capture_output=True, text=True, check=False)
     if done.returncode != 0:
         raise WrkFailed(done.stdout + done.stderr)
     return done.stdout

@@ -1,4 +1,4 @@
-"""This group measures v3's JSON gateway under wrk, with as many keys and bytes as for v2."""
+"""This group measures v3's JSON gateway under wrk."""
 
 import json
 import os
@@ -6,21 +6,24 @@ from base64 import b64encode
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
-from tempfile import NamedTemporaryFile
 
 from loadtest.case import Bench, Group, Row, Turns
-from loadtest.cases.throughput import KEYS, VALUE_BYTES, Script, saturate
+from loadtest.cases.throughput import saturate
 from loadtest.client import request_ok
 from loadtest.cluster import Cluster, Member, NoLeader
+from loadtest.wrk import Request
 
+_KEYS = 1000
+_VALUE_BYTES = 100
+_JSON = {"Content-Type": "application/json"}
 _CONNECTIONS = 64
 _WRITER_THREADS = 16
 
 
 def _run(bench: Bench, rows: Sequence[str]) -> Turns:
-    keys = [b"/bench/k%d" % number for number in range(KEYS)]
+    keys = [b"/bench/k%d" % number for number in range(_KEYS)]
     gets = [_body(key=key) for key in keys]
-    puts = [_body(key=key, value=os.urandom(VALUE_BYTES)) for key in keys]
+    puts = [_body(key=key, value=os.urandom(_VALUE_BYTES)) for key in keys]
     requests = {"json-get-64": ("/v3/kv/range", gets), "json-put-64": ("/v3/kv/put", puts)}
     with bench.cluster() as cluster:
         leader = _leader(cluster)
@@ -29,10 +32,8 @@ def _run(bench: Bench, rows: Sequence[str]) -> Turns:
         yield None
         for row in rows:
             path, bodies = requests[row]
-            with NamedTemporaryFile("w") as file:
-                print(*bodies, sep="\n", file=file, flush=True)
-                script = Script("post.lua", (path, file.name), _CONNECTIONS)
-                yield saturate(bench, row, cluster, leader, script)
+            posts = (Request("POST", path, body) for body in bodies)
+            yield saturate(bench, row, cluster, leader, posts, _JSON, _CONNECTIONS)
 
 
 def _body(**fields: bytes) -> str:

@@ -1,38 +1,28 @@
 """Measures a cluster's throughput and CPU time under wrk."""
 
 import math
-from collections.abc import Sequence
-from typing import NamedTuple
+from collections.abc import Iterable, Mapping
 
 from loadtest import wrk
 from loadtest.case import Bench
 from loadtest.cluster import Cluster, Member
 from loadtest.results import Measurement
 
-KEYS = 1000
-VALUE_BYTES = 100
-
-
-class Script(NamedTuple):
-    """A file in wrk/, and how to run it."""
-
-    name: str
-    arguments: Sequence[object]
-    connections: int
-
 
 def saturate(
-    bench: Bench, row: str, cluster: Cluster, member: Member, script: Script
+    bench: Bench,
+    row: str,
+    cluster: Cluster,
+    member: Member,
+    requests: Iterable[wrk.Request],
+    headers: Mapping[str, str],
+    connections: int,
 ) -> Measurement:
-    """Sends all requests to `member`. Raises WrkFailed."""
+    """Sends random ones of the requests to `member`. Raises WrkFailed."""
+    requests = list(requests)  # Generating them takes time, in which the members must not count.
+    seconds = math.ceil(bench.seconds)
     cpu_before = cluster.cpu_seconds()
-    result = wrk.run(
-        member.port,
-        script.name,
-        script.arguments,
-        connections=script.connections,
-        seconds=math.ceil(bench.seconds),
-    )
+    result = wrk.run(member.url, requests, headers, connections=connections, seconds=seconds)
     if not result.requests:
         raise wrk.WrkFailed("no request completed")
     measurement = bench.measurement(row, result.rate)

@@ -2,50 +2,67 @@
 
 import socket
 import time
-from collections.abc import Sequence
-from dataclasses import dataclass
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
+from functools import partial
 
 from loadtest import procfs, wrk
 from loadtest.case import Bench, Group, Row, Turns
-from loadtest.cases.throughput import VALUE_BYTES, Script, saturate
+from loadtest.cases.throughput import saturate
 from loadtest.client import FORM, request_ok
 from loadtest.cluster import V2_FLAGS, Cluster
 from loadtest.results import Measurement
+from loadtest.v2_keys import KIB, LARGE, LISTED, LISTED_WITH_TTLS, REAL, SMALL, Keys
 from loadtest.watchers import open_watchers
+from loadtest.workloads import workloads
 
-KEYS = 100_000
 WATCHERS = 10_000
 
 
 @dataclass(frozen=True)
 class Load:
-    """A script in wrk/ that picks random keys, with its argument after their number."""
+    """A row in which wrk sends requests for keys that exist."""
 
     name: str
     title: str
-    script: str
-    argument: object
-    connections: int
+    keys: Keys
+    requests: Callable[[Keys], Iterable[wrk.Request]]
+    connections: int = 64
+    headers: Mapping[str, str] = field(default_factory=dict)
     through_follower: bool = False
 
 
+_get = partial(Load, requests=Keys.gets)
+_quorum_get = partial(Load, requests=partial(Keys.gets, query="?quorum=true"))
+# The listener answers a connection's repeated GETs itself, but not these. For a key that is no
+# directory, the option changes neither the work nor the response.
+_application_get = partial(Load, requests=partial(Keys.gets, query="?recursive=true"))
+_get_and_close = partial(_get, connections=16, headers={"Connection": "close"})
+_list = partial(Load, requests=Keys.listings, connections=16)
+_put = partial(Load, requests=Keys.puts, headers=FORM)
+
+
 def _throughput_group(
-    name: str, *loads: Load, members: int = 3, vard_flags: Sequence[str] = ()
+    name: str, *loads: Load, members: int = 3, vard_flags: Sequence[str] = (), tls: bool = False
 ) -> Group:
     def run(bench: Bench, rows: Sequence[str]) -> Turns:
+        chosen = [load for load in loads if load.name in rows]
         flags = (*V2_FLAGS, *(vard_flags if bench.is_vard else ()))
-        with bench.cluster(members, flags) as cluster:
-            wrk.write_keys(cluster.leader().port, KEYS, VALUE_BYTES)
+        certificates = workloads().certificates if tls else None
+        # wrk cannot present a certificate.
+        with bench.cluster(members, flags, certificates, client_cert_auth=False) as cluster:
+            for keys in dict.fromkeys(load.keys for load in chosen):
+                wrk.create_keys(cluster.leader().url, keys.puts())
             yield None
-            yield from (_saturate(bench, cluster, load) for load in loads if load.name in rows)
+            yield from (_saturate(bench, cluster, load) for load in chosen)
 
     return Group(name, "v2", tuple(Row(load.name, load.title) for load in loads), run)
 
 
 def _saturate(bench: Bench, cluster: Cluster, load: Load) -> Measurement:
     member = cluster.follower() if load.through_follower else cluster.leader()
-    script = Script(load.script, (KEYS, load.argument), load.connections)
-    return saturate(bench, load.name, cluster, member, script)
+    requests = load.requests(load.keys)
+    return saturate(bench, load.name, cluster, member, requests, load.headers, load.connections)
 
 
 def _watchers(bench: Bench, rows: Sequence[str]) -> Turns:
@@ -79,29 +96,44 @@ def _send_put(connection: socket.socket) -> float:
 GROUPS = (
     _throughput_group(
         "v2-cluster",
-        Load("v2-get-64", "GET, 64 connections", "get.lua", "", 64),
-        Load("v2-get-quorum-64", "GET quorum=true, 64 connections", "get.lua", "?quorum=true", 64),
-        Load("v2-put-1", "PUT, 1 connection", "put.lua", VALUE_BYTES, 1),
-        Load("v2-put-64", "PUT, 64 connections", "put.lua", VALUE_BYTES, 64),
-        Load("v2-put-256", "PUT, 256 connections", "put.lua", VALUE_BYTES, 256),
-        Load("v2-put-2000", "PUT, 2,000 connections", "put.lua", VALUE_BYTES, 2000),
-        Load(
+        _get("v2-get-64", "GET, 64 connections", SMALL),
+        _application_get("v2-get-app", "GET through the application, 64 connections", SMALL),
+        _quorum_get("v2-get-quorum-64", "GET quorum=true, 64 connections", SMALL),
+        _put("v2-put-1", "PUT, 1 connection", SMALL, connections=1),
+        _put("v2-put-64", "PUT, 64 connections", SMALL),
+        _put("v2-put-256", "PUT, 256 connections", SMALL, connections=256),
+        _put("v2-put-2000", "PUT, 2,000 connections", SMALL, connections=2000),
+        _put(
             "v2-put-follower",
             "PUT through a follower, 64 connections",
-            "put.lua",
-            VALUE_BYTES,
-            64,
+            SMALL,
             through_follower=True,
         ),
     ),
     _throughput_group(
+        "v2-real",
+        _get("v2-real-get", "GET of real values", REAL),
+        _application_get("v2-real-get-app", "GET of real values through the application", REAL),
+        _get_and_close("v2-connect", "GET on a new connection", REAL),
+        _put("v2-real-put-1", "PUT of real values, 1 connection", REAL, connections=1),
+        _put("v2-real-put", "PUT of real values", REAL),
+    ),
+    _throughput_group(
+        "v2-tls", _get_and_close("v2-tls-connect", "GET on a new TLS connection", REAL), tls=True
+    ),
+    _throughput_group(
         "v2-single",
-        Load("v2-put-1k", "One member: PUT of 1 KiB of JSON, 64 connections", "put.lua", 1024, 64),
+        _get("v2-single-get", "One member: GET of real values", REAL),
+        _list("v2-list", "One member: listing of 100 small keys", LISTED),
+        _list("v2-list-ttl", "One member: listing of 100 keys with TTLs", LISTED_WITH_TTLS),
+        _put("v2-single-put", "One member: PUT of real values", REAL),
+        _put("v2-put-1k", "One member: PUT of 1 KiB of JSON", KIB),
+        _put("v2-put-100k", "One member: PUT of 100 KB of JSON", LARGE, connections=16),
         members=1,
     ),
     _throughput_group(
         "v2-data",
-        Load("v2-data-put", "With `--v2-data`: PUT, 64 connections", "put.lua", VALUE_BYTES, 64),
+        _put("v2-data-put", "With `--v2-data`: PUT, 64 connections", SMALL),
         vard_flags=("--v2-data=v3:/legacy",),
     ),
     Group(

@@ -1,6 +1,6 @@
--- This script sends the requests of put.lua in order, and exits with 0 once all keys exist:
---   wrk -s fill.lua URL -- KEYS VALUE_BYTES
-dofile((debug.getinfo(1, "S").source:sub(2):gsub("fill.lua$", "put.lua")))
+-- This script sends the requests of random.lua in order, and exits with 0 once each has created a key:
+--   wrk -s fill.lua URL -- FILE
+dofile((debug.getinfo(1, "S").source:sub(2):gsub("fill.lua$", "random.lua")))
 
 local sent, created = 0, 0
 

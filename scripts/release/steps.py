@@ -26,10 +26,13 @@ from vard_http import __version__
 
 SEEDS: Final = 200
 
-MAIN_ROWS: Final = "kubernetes,big,rows,apps,fan-out,flood-puts,large,v2-cluster,slow-v3-follower"
+MAIN_ROWS: Final = (
+    "v2-cluster,v2-real,v2-single,"
+    "kubernetes,big,rows,apps,fan-out,flood-puts,large,slow-v3-follower"
+)
 """These groups and rows get five rounds of five seconds, because the manual shows them."""
 
-FAST_DISK_ROWS: Final = "kubernetes,rows,apps,v2-cluster"
+FAST_DISK_ROWS: Final = "v2-cluster,v2-real,v2-single,kubernetes,rows,apps"
 
 MANUAL: Final = ("docs", "*.md")
 FOLLOWED_PAGES: Final = ("guides/hand-back.md", "guides/helm.md")

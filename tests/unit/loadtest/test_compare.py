@@ -133,6 +133,17 @@ def test_vard_can_be_measured_alone(tmp_path, fakes, run):
     assert "`k8s`" in (tmp_path / "report.md").read_text()
 
 
+def test_the_ratios_of_the_chosen_rows_are_printed(run, capsys):
+    run("--rows=k8s")
+    capsys.readouterr()
+
+    run("--rows=v2-connect")
+
+    heading, _, _header, _rule, line = capsys.readouterr().out.splitlines()
+    assert heading == "Measured with syncs of 2 ms, compared with etcd:"
+    assert line.replace(" ", "") == "|`v2-connect`|GETonanewconnection|ops/s|**3**|2|1.50|"
+
+
 def test_a_failed_group_keeps_its_earlier_rows_and_the_run_continues(tmp_path, fakes, run):
     fakes.break_at = ("put-64k", "etcd", 1)
 

@@ -1,10 +1,15 @@
 """Tests of parsing wrk's output, and running it on a real server."""
 
+import json
 import shutil
+import zlib
+from dataclasses import replace
 
 import pytest
 
 from loadtest import wrk
+from loadtest.client import FORM, request_ok
+from loadtest.v2_keys import REAL
 from loadtest.wrk import WrkFailed, parse
 from tests.harness.servers.processes import start_server
 
@@ -67,21 +72,26 @@ needs_wrk = pytest.mark.skipif(shutil.which("wrk") is None, reason="needs Debian
 
 
 @needs_wrk
-def test_the_post_script_sends_each_line_as_a_body(tmp_path) -> None:
-    bodies = tmp_path / "bodies"
-    bodies.write_text('{"key": "YQ=="}\n' * 2)
+def test_the_requests_of_a_row_find_the_keys_that_were_created() -> None:
+    keys = replace(REAL, count=20, directories=2)
+    requests = [*keys.gets("?quorum=true"), *keys.puts(), *keys.listings()]
     with start_server("vard") as server:
-        result = wrk.run(server.port, "post.lua", ("/v3/kv/put", bodies), connections=1, seconds=1)
+        url = f"http://127.0.0.1:{server.port}"
+        wrk.create_keys(url, keys.puts())
+        result = wrk.run(url, requests, FORM, connections=1, seconds=1)
+        node = request_ok(server.port, "GET", "/v2/keys/real/d1/k3").json()["node"]
 
     assert result.errors == 0
     assert result.requests > 0
+    assert node["value"] == keys.value(3)
+    assert "ttl" in node
 
 
-@needs_wrk
-def test_the_get_script_reads_only_keys_that_were_written() -> None:
-    with start_server("vard") as server:
-        wrk.write_keys(server.port, 20, 8)
-        result = wrk.run(server.port, "get.lua", (20, "?quorum=true"), connections=1, seconds=1)
+def test_real_values_are_json_of_100_bytes_to_1_kib_that_does_not_compress_well() -> None:
+    values = [REAL.value(number) for number in range(2000)]
 
-    assert result.errors == 0
-    assert result.requests > 0
+    assert [json.loads(value)["id"] for value in values] == list(range(2000))
+    assert 100 <= min(map(len, values)) < 110
+    assert 1014 < max(map(len, values)) <= 1024
+    whole = "".join(values).encode()
+    assert len(zlib.compress(whole)) > 0.6 * len(whole)
