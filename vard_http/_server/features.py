@@ -237,7 +237,7 @@ def http_api(
         peer_methods[UI_RELAY_PATH] = relay.handle
         ui = WebUi(service, client_tls, statistics, relay)
         ui.sampler.start(service)
-    reports = ReportEndpoints(service, collector, v3.quota_bytes)
+    reports = ReportEndpoints(service, collector, v3.quota_bytes, v3.lease_forwarder)
     return Feature(
         routes=[*member_routes(service, v3, eraser, reports, ui)],
         peer_methods=peer_methods,

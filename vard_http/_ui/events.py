@@ -13,16 +13,10 @@ from vard_http._api.http.service import Service
 from vard_http._api.v2.form import Form
 from vard_http._gocompat.urls import parse_uint64
 from vard_http._listener.handler import LARGE_WRITE_BYTES
+from vard_http._monitoring.reports.v2_access import ReadAccess, read_access_for, store_path
 from vard_http._statemachine.v2 import Event, Store
 from vard_http._statemachine.v2.backlog import size_of_event
-from vard_http._ui.access import (
-    ReadAccess,
-    key_of,
-    read_access_for,
-    store_path,
-    turn_for_long_response,
-    uncached_json,
-)
+from vard_http._ui.access import key_of, turn_for_long_response, uncached_json
 from vard_http._ui.nodes import requested_format
 
 LONG_POLL_SECONDS: Final = 20.0

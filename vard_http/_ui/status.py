@@ -14,11 +14,12 @@ from vard_http._api.common.request import Request, Response
 from vard_http._api.http.service import Service
 from vard_http._config.identity import format_id
 from vard_http._monitoring.reports.statistics import ApiStatistics
+from vard_http._monitoring.reports.v2_access import store_path
 from vard_http._protobuf.messages import AlarmType
 from vard_http._replica import REQUEST_BUCKETS_SECONDS
 from vard_http._statemachine.mvcc.log.apply import V3Applier
 from vard_http._statemachine.v2 import Directory
-from vard_http._ui.access import store_path, uncached_json
+from vard_http._ui.access import uncached_json
 from vard_http._util import clocks
 from vard_http._util.units import NANOSECONDS_PER_MILLISECOND
 from vard_http.raft import NOBODY

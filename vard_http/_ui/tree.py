@@ -14,17 +14,11 @@ from vard_http._api.http.service import Service
 from vard_http._api.v2.admin_access import require_administrator
 from vard_http._api.v2.form import Form
 from vard_http._monitoring.reports.search import matcher
+from vard_http._monitoring.reports.v2_access import ReadAccess, read_access_for, store_path
 from vard_http._replica import ReplicaError
 from vard_http._statemachine.v2 import Directory, Node, StoreError, errors
 from vard_http._statemachine.v2.tree import size_of
-from vard_http._ui.access import (
-    ReadAccess,
-    key_of,
-    read_access_for,
-    store_path,
-    turn_for_long_response,
-    uncached_json,
-)
+from vard_http._ui.access import key_of, turn_for_long_response, uncached_json
 from vard_http._ui.nodes import NodeFormat, requested_format
 from vard_http._util import clocks
 

@@ -118,6 +118,10 @@ ROUTES = {
             ("changes", Access.V3_LOGIN, "{}"),
         )
     },
+    **{
+        target: [Probe("POST", target, Access.V2_RIGHTS, "{}", needs_v2=True)]
+        for target in ("/vard/v2-usage", "/ui/vard/v2-usage")
+    },
     "/": probes("GET", "/", Access.PUBLIC),
     "/ui": probes("GET", "/ui", Access.PUBLIC),
     "/ui/status": probes("GET", "/ui/status", Access.PUBLIC),

@@ -1,18 +1,24 @@
-"""The reports about v3's keys: usage, search and Kubernetes objects."""
+"""The reports about keys: usage, search, locks and Kubernetes objects."""
+
+import json
+import random
 
 import pytest
 
 from tests.harness.clients.reports import (
     b64,
+    enable_v2_auth,
     enable_v3_auth,
     kubernetes_value,
     report,
     send,
     unb64,
+    v2_client,
     v3_client,
 )
 from tests.harness.waiting import wait_until
 from vard_http._monitoring.reports import changes as changes_module
+from vard_http._monitoring.reports import holders, v2_usage
 from vard_http.embed import Server
 
 pytestmark = pytest.mark.smoke
@@ -98,10 +104,111 @@ def test_locks_and_changes_name_only_what_the_caller_may_read():
         assert (set(found["leases"]), found["partial"]) == ({str(own), str(shared)}, True)
         for text in ("/bob/", f"{foreign:x}"):
             assert report(server, "locks", user="ann", contains=b64(text))["lease_count"] == 0
+        assert "/bob" not in str([unb64(key) for each in found["details"] for key in each["keys"]])
+        assert {each["id"]: each["partial"] for each in found["details"]} == {
+            str(own): False,
+            str(shared): True,
+        }
+        assert (len(found["queues"]), set(found["times"])) == (1, set(found["leases"]))
         found = report(server, "locks", user="root", limit=1)
         assert (len(found["leases"]), found["lease_count"], found["lock_count"]) == (1, 4, 3)
         changes = report(server, "changes", user="ann")["changes"]
         assert [unb64(each["key"]) for each in changes] == [f"/ann/job/{own:x}", "/ann/kept"]
+
+
+def test_one_report_has_the_queue_of_a_lock_and_the_times_of_its_leases(server, monkeypatch):
+    with v3_client(server) as client:
+        first, second, third = (client.grant(600) for _ in range(3))
+        for lease in (first, third, second):
+            client.put(f"job/{lease:x}", f"{lease}", lease=lease)
+        client.revoke(first)
+    found = report(server, "locks")
+    (queue,) = found["queues"]
+    holder, waiter = queue["contenders"]
+    assert (queue["count"], holder["lease"], unb64(waiter["value"])) == (2, str(third), str(second))
+    assert holder["since"] >= waiter["since"] > 0  # It has held the lock since the handover.
+    assert "127.0.0.1" in holder["by"]
+    assert [(each["left"] > 0, each["granted"]) for each in found["times"].values()] == [
+        (True, 600)
+    ] * 2
+    monkeypatch.setattr(holders, "MAX_LIST_BYTES", 1)
+    found = report(server, "locks")
+    assert (len(found["queues"][0]["contenders"]), len(found["details"])) == (1, 1)
+
+
+@pytest.mark.parametrize("id", [0x4EB91B3D4F4764D, -0xABCDEF])
+def test_a_lease_is_found_by_each_spelling_of_its_id(server, id):
+    for each in (id, 7):
+        assert (
+            send(server, "POST", "/v3/lease/grant", json.dumps({"ID": each, "TTL": 600}))[0] == 200
+        )
+    unsigned = id % 2**64
+    for text in (f"{id:016x}", f"{id:x}", f"{unsigned:016X}", f"{unsigned:#x}", str(id)):
+        assert report(server, "locks", contains=b64(text))["leases"] == [str(id)], text
+
+
+def test_v2s_usage_adds_up_in_any_directory(server, monkeypatch):
+    monkeypatch.setattr(v2_usage, "SLICE_BYTES", 1000)
+    rng = random.Random(0)
+    sizes = {}
+    with v2_client(server) as client:
+        for number in range(40):
+            names = rng.choices(["a", "ab", "_h"], k=rng.randint(0, 4))
+            key = "/".join(["", *names, f"k{number}"])
+            client.set(key, "x" * number)
+            sizes[key] = len(key) + number
+
+    def check(node, depth):
+        prefix = unb64(node["prefix"])
+        is_key = node["is_key"]
+        own = [
+            n
+            for key, n in sizes.items()
+            if key == prefix or (not is_key and key.startswith(prefix))
+        ]
+        assert (node["keys"], node["bytes"]) == (len(own), sum(own)), prefix
+        parts = [*node["children"], *filter(None, [node["omitted"]])]
+        assert sum(part["bytes"] for part in parts) == (sum(own) if depth and not is_key else 0)
+        for child in node["children"]:
+            check(child, depth - 1)
+
+    for prefix in ("", "/a", "a/", "/_h", "/missing", key):
+        check(report(server, "v2-usage", prefix=b64(prefix), depth=2, limit=3)["root"], 2)
+    largest = report(server, "v2-usage", largest=3)["largest"]
+    assert [each["bytes"] for each in largest] == sorted(sizes.values(), reverse=True)[:3]
+
+
+def test_v2s_usage_counts_only_what_the_caller_may_list():
+    with Server(bcrypt_cost=4) as server:
+        with v2_client(server) as client:
+            for key in ("/ann/a", "/ann/_secret", "/anna/b", "/bob/c"):
+                client.set(key, "v")
+        enable_v2_auth(server)
+        for grant in (
+            {"revoke": {"kv": {"read": ["/*"]}}},
+            {"grant": {"kv": {"read": ["/ann/*"]}}},
+        ):
+            body = json.dumps({"role": "guest", **grant})
+            assert send(server, "PUT", "/v2/auth/roles/guest", body, user="root")[0] == 200
+
+        def measure(user, prefix):
+            found = report(server, "v2-usage", user=user, prefix=b64(prefix))
+            return found["root"]["keys"], found["partial"], found["restricted"]
+
+        assert measure("root", "/") == (4, False, False)
+        assert measure("ann", "/") == (1, True, True)
+        assert measure("ann", "/ann") == (1, True, False)
+        for prefix in ("/bob", "/bob/c", "/ann/../bob", "/missing"):
+            assert (
+                send(
+                    server,
+                    "POST",
+                    "/vard/v2-usage",
+                    json.dumps({"prefix": b64(prefix)}),
+                    user="ann",
+                )[0]
+                == 401
+            )
 
 
 def test_changes_come_in_pages_and_say_what_they_miss(server, monkeypatch):

@@ -129,7 +129,7 @@ class V3Api:
         self._lessor = Lessor(
             replica, _retention(config), writes_checkpoints=config.enable_lease_checkpoint
         )
-        self._forwarder = LeaseForwarder(
+        self.lease_forwarder = LeaseForwarder(
             replica, self._lessor, PeerClient(replica).send_queries, memory.shares
         )
         meter = CallMeter(accounting)
@@ -175,7 +175,9 @@ class V3Api:
         executor = RequestExecutor(backend, authorizer)
         kv = KvService(backend, authorizer, executor, limits)
         watch = WatchService(backend, authorizer, limits)
-        lease = LeaseService(backend, authorizer, executor, self._lessor, self._forwarder, min_ttl)
+        lease = LeaseService(
+            backend, authorizer, executor, self._lessor, self.lease_forwarder, min_ttl
+        )
         locks = LockService(kv, watch, lease, replica.settings.request_timeout)
         self._lock_queue = locks.queue
         methods = {
@@ -214,7 +216,7 @@ class V3Api:
         self._server.close()
         self._backend.close()
         self._lessor.close()
-        self._forwarder.close()
+        self.lease_forwarder.close()
 
     def metrics(self) -> Iterable[Metric]:
         """Yields the v3 metrics for /metrics."""
@@ -342,7 +344,7 @@ class V3Api:
     async def handle_lease_queries(self, body: bytes) -> Response:
         """Serves the lease queries that another member has forwarded (see `lease_forwarding`)."""
         try:
-            results = await self._forwarder.serve_peer(decode_queries(body))
+            results = await self.lease_forwarder.serve_peer(decode_queries(body))
         except msgspec.MsgspecError, UnicodeDecodeError, RecursionError:
             return plain_error(400, b"Bad Request")
         if results is None:

@@ -12,12 +12,16 @@ from typing import Final
 
 from vard_http._api.common.accounting.model import Scope, Visibility
 from vard_http._api.common.accounting.prefixes import end_of
-from vard_http._api.common.request import Request
+from vard_http._api.common.request import Request, Response
 from vard_http._api.http.service import Service
-from vard_http._api.v2.admin_access import TOKEN_HEADER, v3_caller
+from vard_http._api.v2.admin_access import TOKEN_HEADER, require_administrator, v3_caller
+from vard_http._monitoring.reports.v2_access import ReadAccess, read_access_for, store_path
 from vard_http._statemachine.mvcc.auth.auth_store import ROOT, AuthStore
 from vard_http._statemachine.mvcc.keys.key_index import KeyRange
+from vard_http._statemachine.v2 import Node
 from vard_http._statemachine.v2.auth_model import ROOT as V2_ROOT
+
+TOO_MANY_PASSWORDS: Final = "Too many passwords wait for a check"
 
 _ALL: Final = Visibility("all")
 _NONE: Final = Visibility("none")
@@ -33,6 +37,10 @@ class Rejected(Exception):
 
 def _unauthorized() -> Rejected:
     return Rejected(HTTPStatus.UNAUTHORIZED, "Insufficient credentials")
+
+
+def _permissions_changed() -> Rejected:
+    return Rejected(HTTPStatus.SERVICE_UNAVAILABLE, "The permissions have changed: try again")
 
 
 async def scope_of(service: Service, request: Request) -> Scope:
@@ -100,7 +108,7 @@ async def readable_ranges(
     ranges = _readable_within(service, name, whole)
     yield ranges, ranges != [whole]
     if _readable_within(service, name, whole) != ranges:
-        raise Rejected(HTTPStatus.SERVICE_UNAVAILABLE, "The permissions have changed: try again")
+        raise _permissions_changed()
 
 
 def _readable_within(service: Service, name: str, whole: KeyRange) -> list[KeyRange]:
@@ -113,6 +121,34 @@ def _readable_within(service: Service, name: str, whole: KeyRange) -> list[KeyRa
     if ROOT in auth.users[name].roles:
         return [whole]
     return auth.permissions_of_user(name).readable_within(*whole)
+
+
+@asynccontextmanager
+async def readable_v2_keys(
+    service: Service, request: Request, key: bytes
+) -> AsyncIterator[tuple[ReadAccess, bool]]:
+    """Yields the caller's access to a clean v2 path, and whether it may list hidden keys there.
+
+    Raises Rejected or StoreError. Like `readable_ranges`, it checks again at the end of the block.
+    """
+    rights = await _v2_rights(service, request, key)
+    yield rights
+    if await _v2_rights(service, request, key) != rights:
+        raise _permissions_changed()
+
+
+async def _v2_rights(service: Service, request: Request, key: bytes) -> tuple[ReadAccess, bool]:
+    # The permission /shop/* covers all of the directory /shop, but not a key of that name.
+    is_file = isinstance(service.v2_api.store.peek(store_path(key)), Node)
+    path = key if is_file else key.rstrip(b"/") + b"/"
+    access = await read_access_for(service, request, path, recursive=not is_file)
+    if isinstance(access, Response):
+        if access.status == HTTPStatus.UNAUTHORIZED:
+            raise _unauthorized()
+        raise Rejected(HTTPStatus.SERVICE_UNAVAILABLE, TOO_MANY_PASSWORDS)
+    # A hidden name can be a secret, so it needs the permission for a backup.
+    denial = await require_administrator(service.v2_api, request, even_with_auth_off=True)
+    return access, denial is None
 
 
 def is_within(key: bytes, ranges: list[KeyRange]) -> bool:

@@ -2,7 +2,8 @@
 
 import asyncio
 import contextlib
-from collections.abc import Awaitable, Callable
+import functools
+from collections.abc import Awaitable, Callable, Iterator
 from heapq import nlargest
 from http import HTTPStatus
 from typing import Any, Final, Literal
@@ -18,22 +19,29 @@ from vard_http._api.common.request import (
     without_cors,
 )
 from vard_http._api.common.route_table import Handler
-from vard_http._api.common.scans import scan
+from vard_http._api.common.scans import scan, unless_replaced
 from vard_http._api.http.service import Service
+from vard_http._api.v3.leases.lease_forwarding import LeaseForwarder
+from vard_http._api.v3.leases.lessor import LeaseQuery
+from vard_http._gocompat.urls import clean_path
 from vard_http._listener.fairness.shares import ScanLock
 from vard_http._monitoring.reports import messages as reports
 from vard_http._monitoring.reports.access import (
+    TOO_MANY_PASSWORDS,
     Rejected,
     is_within,
     readable_ranges,
+    readable_v2_keys,
     scope_of,
 )
 from vard_http._monitoring.reports.changes import changes_after
+from vard_http._monitoring.reports.holders import Holders, lease_ids
 from vard_http._monitoring.reports.locks import LockSearch
 from vard_http._monitoring.reports.peers import PartCollector
 from vard_http._monitoring.reports.search import Search, describe_keys
 from vard_http._monitoring.reports.traffic import merge_held_back, merge_traffic
 from vard_http._monitoring.reports.usage import UsageScan
+from vard_http._monitoring.reports.v2_usage import V2UsageScan
 from vard_http._monitoring.reports.watchers import most_notable
 from vard_http._protobuf.kubernetes import StoredObject
 from vard_http._replica import ReplicaError, await_callback
@@ -48,10 +56,13 @@ MAX_BODY_BYTES: Final = 1 << 20
 
 SEARCH_PAGE_SECONDS: Final = 1.0
 
-USAGE_SLICE_SECONDS: Final = 0.01
+SLICE_SECONDS: Final = 0.01
 
 CATCH_UP_TIMEOUT_SECONDS: Final = 1.0
 """A member without a quorum reports its own data after this long."""
+
+LEASE_TIMES_TIMEOUT_SECONDS: Final = 3.0
+"""The locks are reported without the remaining times if the leader takes longer."""
 
 _HEADERS: Final = ((b"Cache-Control", b"no-store"), CONTENT_JSON)
 
@@ -59,8 +70,11 @@ _HEADERS: Final = ((b"Cache-Control", b"no-store"), CONTENT_JSON)
 class ReportEndpoints:
     """Computes the reports of one member. Only one scan of the store runs at a time."""
 
-    def __init__(self, service: Service, collector: PartCollector, quota_bytes: int) -> None:
+    def __init__(
+        self, service: Service, collector: PartCollector, quota_bytes: int, leases: LeaseForwarder
+    ) -> None:
         """`quota_bytes` is the quota of the v3 store, or 0 if it has none."""
+        self._leases = leases
         self._service = service
         self._replica = service.replica
         self._collector = collector
@@ -74,6 +88,7 @@ class ReportEndpoints:
             "slow": _handler(reports.SlowQuery, self._slow),
             "watchers": _handler(reports.WatchersQuery, self._watchers),
             "usage": _handler(reports.UsageQuery, self._usage),
+            "v2-usage": _handler(reports.UsageQuery, self._v2_usage),
             "search": _handler(reports.SearchQuery, self._search),
             "describe": _handler(reports.DescribeQuery, self._describe),
             "locks": _handler(reports.LocksQuery, self._locks),
@@ -128,7 +143,7 @@ class ReportEndpoints:
         """Returns the scope of a report. It omits v2 if that API is not served."""
         return {api: each.level for api, each in scope.items() if api == "v3" or self._service.v2}
 
-    # Reports about v3's keys, of which every member has a copy.
+    # Reports about keys, of which every member has a copy.
 
     async def _usage(self, request: Request, query: reports.UsageQuery) -> reports.UsageReport:
         await self._catch_up()
@@ -136,11 +151,7 @@ class ReportEndpoints:
         usage = UsageScan(query, applier.history_rules.excluded)
         async with readable_ranges(self._service, request, query.prefix) as (ranges, partial):
             async with self._scanning.hold(request.address):
-                pause_at = clocks.monotonic() + USAGE_SLICE_SECONDS
-                for _ in usage.run(lambda: applier.store.revisions, ranges):
-                    if clocks.monotonic() >= pause_at:
-                        await asyncio.sleep(0)
-                        pause_at = clocks.monotonic() + USAGE_SLICE_SECONDS
+                await _run_with_pauses(usage.run(lambda: applier.store.revisions, ranges))
             objects = await self._objects_of([large.key for large in usage.largest])
         for large in usage.largest:
             large.object = objects.get(large.key)
@@ -156,6 +167,18 @@ class ReportEndpoints:
             history_since=history_start_time(store.revisions) // NANOSECONDS_PER_SECOND,
             deleted=usage.deleted.report(store.revisions),
         )
+
+    async def _v2_usage(self, request: Request, query: reports.UsageQuery) -> reports.V2UsageReport:
+        if not self._service.v2:
+            raise Rejected(HTTPStatus.NOT_FOUND, "This member does not serve v2")
+        await self._catch_up()
+        query.prefix = clean_path(b"/" + query.prefix)
+        readable = readable_v2_keys(self._service, request, query.prefix)
+        async with readable as (access, with_hidden), self._scanning.hold(request.address):
+            state = self._service.v2_api.store.freeze()
+            usage = V2UsageScan(state, query, access, with_hidden=with_hidden)
+            await _run_with_pauses(usage.run())
+        return usage.report()
 
     async def _search(self, request: Request, query: reports.SearchQuery) -> reports.SearchReport:
         await self._catch_up()
@@ -178,12 +201,37 @@ class ReportEndpoints:
 
     async def _locks(self, request: Request, query: reports.LocksQuery) -> reports.LocksReport:
         await self._catch_up()
-        readable = readable_ranges(self._service, request, b"")
-        async with readable as (ranges, partial), self._scanning.hold(request.address):
-            search = LockSearch(query, ranges, partial=partial)
-            async for _ in scan(self._replica, search.run(self._replica.mvcc.leases)):
-                pass
-        return search.report()
+        async with readable_ranges(self._service, request, b"") as (ranges, partial):
+            async with self._scanning.hold(request.address):
+                store = self._replica.mvcc
+                search = LockSearch(query, ranges, partial=partial)
+                async for _ in scan(self._replica, search.run(store.leases)):
+                    pass
+                report = search.report()
+                holders = Holders(store, self._replica.v3.history_rules, ranges)
+                slices = unless_replaced(self._replica, holders.run(report, query.limit))
+                await _run_with_pauses(slices)
+            granted = {id: lease.ttl for id in lease_ids(report) if (lease := store.leases.get(id))}
+            left = await self._seconds_left(list(granted), request.address)
+        report.times = {str(id): reports.LeaseTime(granted[id], left.get(id)) for id in granted}
+        return report
+
+    async def _seconds_left(self, leases: list[int], address: str) -> dict[int, int]:
+        """Asks the leader, which alone knows when leases expire. The queries form one batch."""
+        if self._replica.leader == NOBODY:
+            return {}
+        queries = (LeaseQuery(id, renew=False) for id in leases)
+        submits = (
+            functools.partial(self._leases.submit, each, address=address) for each in queries
+        )
+        try:
+            async with asyncio.timeout(LEASE_TIMES_TIMEOUT_SECONDS):
+                results = await asyncio.gather(
+                    *map(await_callback, submits), return_exceptions=True
+                )
+        except TimeoutError:
+            return {}
+        return {id: left for id, left in zip(leases, results, strict=True) if isinstance(left, int)}
 
     async def _changes(
         self, request: Request, query: reports.ChangesQuery
@@ -207,6 +255,15 @@ class ReportEndpoints:
                     await await_callback(self._replica.requests.read)
 
 
+async def _run_with_pauses(slices: Iterator[object]) -> None:
+    """Runs many short slices, and regularly lets the event loop do its other work."""
+    pause_at = clocks.monotonic() + SLICE_SECONDS
+    for _ in slices:
+        if clocks.monotonic() >= pause_at:
+            await asyncio.sleep(0)
+            pause_at = clocks.monotonic() + SLICE_SECONDS
+
+
 def _handler[Q: reports.Query](
     query_type: type[Q], compute: Callable[[Request, Q], Awaitable[Any]]
 ) -> Handler:
@@ -222,7 +279,7 @@ def _handler[Q: reports.Query](
         except Rejected as error:
             return _error(error.status, str(error))
         except StoreError:
-            return _error(HTTPStatus.SERVICE_UNAVAILABLE, "Too many passwords wait for a check")
+            return _error(HTTPStatus.SERVICE_UNAVAILABLE, TOO_MANY_PASSWORDS)
         except StatusError as error:
             return _error(HTTPStatus.SERVICE_UNAVAILABLE, error.text)
         return Response(200, _HEADERS, msgspec.json.encode(report), cors=False)

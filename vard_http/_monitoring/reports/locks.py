@@ -26,6 +26,7 @@ class LockSearch:
 
     def __init__(self, query: LocksQuery, ranges: list[KeyRange], *, partial: bool) -> None:
         self._query = query
+        self._digits = query.contains.lower().removeprefix(b"0x")
         self._ranges = ranges
         self._partial = partial
         self._locks: set[bytes] = set()
@@ -35,7 +36,7 @@ class LockSearch:
         """Yields True after each slice of work. The leases may change in between."""
         visited = 0
         for lease in list(leases):
-            is_named = self._query.contains in b"%x" % (lease.id & _ID_MASK)
+            is_named = self._names(lease.id)
             if is_named and not self._partial:
                 self._leases.add(lease.id)
             suffix = b"/%x" % lease.id
@@ -48,6 +49,14 @@ class LockSearch:
                 visited += 1
                 if visited % _KEYS_PER_SLICE == 0:
                     yield True
+
+    def _names(self, id: int) -> bool:
+        """Returns whether the query is a part of an ID in hexadecimal, or the whole signed ID."""
+        return (
+            self._digits in b"%016x" % (id & _ID_MASK)
+            or (id < 0 and self._digits in (b"%x" % id, b"%016x" % id))
+            or self._digits == b"%d" % id
+        )
 
     def _may_read(self, key: bytes) -> bool:
         return not self._partial or is_within(key, self._ranges)

@@ -203,6 +203,20 @@ class UsageReport(msgspec.Struct):
     deleted: DeletedKeys | None = None
 
 
+class V2UsageReport(msgspec.Struct):
+    """Describes v2's files at `index`. Its query's `prefix` is a directory or a key.
+
+    `partial` says that hidden keys were not counted, and `restricted` that only the keys were
+    counted which the caller may read.
+    """
+
+    index: int
+    partial: bool
+    root: UsageNode
+    largest: list[LargeKey]
+    restricted: bool = False
+
+
 # Search.
 
 
@@ -214,6 +228,8 @@ class SearchQuery(Query):
     values: bool = False
     after: bytes | None = None
     limit: _Limit = 100
+    escapes: bool = False
+    """Says that a backslash, an x and two hexadecimal digits in `text` stand for a byte."""
 
 
 class Match(msgspec.Struct):
@@ -247,6 +263,9 @@ class DescribeReport(msgspec.Struct):
     objects: list[StoredObject | None]
 
 
+# Locks.
+
+
 class LocksQuery(Query):
     """Requests the leases that have `contains` in a key or in their ID, and those keys' locks."""
 
@@ -254,10 +273,56 @@ class LocksQuery(Query):
     limit: _Limit = 100
 
 
+class Contender(msgspec.Struct):
+    """Describes a key in the queue of a lock. `value` is the start of one of `value_bytes`.
+
+    `by` is the client that has created the key. `since` is when it did, or for the holder when it
+    got the lock, in milliseconds since 1970. They are empty and 0 if the history lacks them.
+    """
+
+    key: bytes
+    value: bytes
+    value_bytes: int = msgspec.field(name="bytes")
+    lease: str | None
+    by: str
+    since: int
+
+
+class LockQueue(msgspec.Struct):
+    """Has the first of a lock's `count` contenders, beginning with the holder."""
+
+    name: bytes
+    count: int
+    contenders: list[Contender]
+
+
+class LeaseDetails(msgspec.Struct):
+    """Has the first of a lease's `key_count` readable keys. `partial` says that it has others.
+
+    `by` and `since` describe the creation of the first key, as in a Contender.
+    """
+
+    id: str
+    keys: list[bytes]
+    key_count: int
+    partial: bool
+    by: str
+    since: int
+
+
+class LeaseTime(msgspec.Struct):
+    """Has the seconds of a lease. `left` is negative if it has ended, and None without a leader."""
+
+    granted: int
+    left: int | None
+
+
 class LocksReport(msgspec.Struct):
     """Has the first names of locks and the first IDs of leases, and the numbers of all.
 
     IDs are decimal, as in the JSON gateway. `partial` says that the caller may not read all keys.
+    `queues` and `details` describe these locks and leases, as far as a few MiB allow. `queues`
+    omits a lock whose keys the caller may not all read. `times` covers the leases of both.
     """
 
     locks: list[bytes]
@@ -265,6 +330,12 @@ class LocksReport(msgspec.Struct):
     leases: list[str]
     lease_count: int
     partial: bool
+    queues: list[LockQueue] = []
+    details: list[LeaseDetails] = []
+    times: dict[str, LeaseTime] = {}
+
+
+# Changes.
 
 
 class ChangesQuery(Query):

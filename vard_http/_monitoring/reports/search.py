@@ -3,6 +3,7 @@
 Its generators yield True after each slice of work, and are meant for `_api.common.scans.scan`.
 """
 
+import re
 from collections.abc import Callable, Iterable, Iterator
 from typing import Final, Literal
 
@@ -21,6 +22,8 @@ _ROW_COST_BYTES: Final = 2 << 10
 
 _KEYS_PER_VISIT: Final = SLICE_BYTES // _KEY_COST_BYTES
 
+_ESCAPE: Final = re.compile(rb"\\[xX]([0-9a-fA-F]{2})")
+
 
 def matcher(text: bytes) -> Callable[[bytes], bool]:
     """Returns a function that tests whether its argument contains `text`, ignoring case."""
@@ -32,13 +35,18 @@ def matcher(text: bytes) -> Callable[[bytes], bool]:
     return lambda data: folded in data.decode("utf-8", "replace").casefold()
 
 
+def _bytes_of(query: SearchQuery) -> bytes:
+    text = query.text.encode()
+    return _ESCAPE.sub(lambda match: bytes.fromhex(match[1]), text) if query.escapes else text
+
+
 class Search:
     """Finds one page of matches. The caller may stop `run` after any slice."""
 
     def __init__(self, revisions: Revisions, query: SearchQuery) -> None:
         self._revisions = revisions
         self._query = query
-        self._contains_text = matcher(query.text.encode())
+        self._contains_text = matcher(_bytes_of(query))
         self.matches: list[Match] = []
         self.scanned = 0
         self.after = query.after

@@ -16,14 +16,23 @@ export function unhex(text) {
   return id ? String(BigInt.asIntN(64, minus ? -id : id)) : null;
 }
 
-// Returns links to at most `limit` of a lease's keys, and the number of the others.
-export function keyLinks(v3, { keys }, limit) {
-  if (!keys) return ["You may not read all of its keys."];
-  if (!keys.length) return ["No key is attached."];
-  const links = keys
-    .slice(0, limit)
-    .flatMap((key) => [h("a", { class: "key", href: v3.link(key) }, v3.show(key)), " "]);
-  return keys.length > limit ? [...links, `and ${integer(keys.length - limit)} more`] : links;
+// Returns the name of the lock for which `key` contends, or null if it is some other key. As in
+// etcd's clients, each contender for the lock or election NAME has the key NAME/LEASE.
+export function lockOf(key, lease) {
+  const suffix = `/${BigInt(lease).toString(16)}`;
+  return key.endsWith(suffix) ? key.slice(0, -suffix.length) : null;
+}
+
+// Returns links to at most `limit` of a lease's `keys`, and says how many of `count` remain.
+// `isPartial` says that it has further keys, which the user may not read.
+export function keyLinks(v3, { keys, count = keys?.length, isPartial = !keys }, limit) {
+  if (!count && !isPartial) return ["No key is attached."];
+  const shown = keys?.slice(0, limit) ?? [];
+  return [
+    ...shown.flatMap((key) => [h("a", { class: "key", href: v3.link(key) }, v3.show(key)), " "]),
+    count > shown.length ? `and ${integer(count - shown.length)} more ` : "",
+    isPartial ? "You may not read all of its keys." : "",
+  ];
 }
 
 // Renders a lease into `element`. The links are reused while the keys stay the same, because

@@ -1,22 +1,20 @@
 // The Locks view: who holds each v3 lock and lease, since when and for how
 // much longer, and who waits. The user can revoke a lease there.
 
-import { mapConcurrently } from "./concurrency.js";
 // `h(tag, attributes, ...children)` creates an HTML element.
 import { PLAIN, confirm, h, notice, setProblem, setText } from "./dom.js";
-import { Holders, lockOf } from "./holders.js";
-import { hex, keyLinks } from "./leases.js";
+import { hex, keyLinks, lockOf } from "./leases.js";
 import { Limit } from "./limit.js";
-import { clock, duration, integer, plural, remainingSeconds } from "./measure.js";
+import { clock, duration, integer, plural } from "./measure.js";
+import { completeOlderLocks } from "./older.js";
 import { attempt, describe } from "./outcome.js";
 import { Poller } from "./poller.js";
 import { preview } from "./secrets.js";
 import { Table, panel } from "./table.js";
-import { encoded, escapeBytes, unescapeBytes } from "./text.js";
+import { encoded, escapeBytes, unescapeBytes, valueFields } from "./text.js";
 
-const POLL_INTERVAL_MS = 5000;
+const POLL_INTERVAL_MS = 2000;
 const SEARCH_DELAY_MS = 250;
-// The server finds all locks and leases, but the details of each take a request.
 const INITIAL_ROWS = 50;
 const MAX_ROWS = 1000;
 const MAX_LISTED_KEYS = 3;
@@ -24,7 +22,7 @@ const MAX_LISTED_KEYS = 3;
 // Locks is the view that lists locks and leases.
 export class Locks {
   constructor(root, v3) {
-    Object.assign(this, { v3, holders: new Holders(v3), found: null });
+    this.v3 = v3;
     this.search = h("input", {
       type: "search",
       placeholder: "Lock name, key or lease ID",
@@ -56,9 +54,6 @@ export class Locks {
         setProblem(this.problem, message);
       },
     );
-    setInterval(() => {
-      if (this.poller.active && this.found) this.#draw();
-    }, 1000);
   }
 
   #createTables() {
@@ -69,7 +64,7 @@ export class Locks {
     };
     const common = [
       { name: "Since", kind: "word", cell: ({ since }) => this.#describeSince(since) },
-      { name: "Time left", kind: "number", cell: ({ ID }) => this.#describeTimeLeft(ID) },
+      { name: "Time left", kind: "number", cell: describeTimeLeft },
       { name: "Actions", kind: "number actions writes", cell: ({ ID }) => this.#revokeButton(ID) },
     ];
     const id = { name: "Lease", kind: "word", cell: ({ ID }) => h("code", {}, ID ? hex(ID) : "–") };
@@ -103,42 +98,25 @@ export class Locks {
     this.poller.setActive(false);
   }
 
-  // Reads the locks and the leases that match the search text.
-  async #load(signal) {
-    const contains = btoa(unescapeBytes(this.search.value.trim()));
+  // Returns the report on the locks and the leases that have these bytes in a key or an ID.
+  async #read(contains, signal) {
     const limit = this.limit.value;
-    const report = await this.v3.report("locks", { contains, limit }, signal);
-    const locks = await mapConcurrently(report.locks, (name) => this.holders.lock(atob(name), limit));
-    const contenders = locks.flatMap(({ name, contenders: queue, count }) =>
-      queue.map((node, place) => ({ ...node, ID: node.lease, name, place, count })),
-    );
-    const leases = new Map();
-    const ids = new Set([...report.leases, ...contenders.map(({ ID }) => ID)].filter(Boolean));
-    await mapConcurrently([...ids], async (ID) => {
-      if (!signal.aborted) leases.set(ID, await this.holders.lease(ID));
-    });
+    const report = await this.v3.report("locks", { contains: btoa(contains), limit }, signal);
+    return report.queues ? report : completeOlderLocks(this.v3, report, limit);
+  }
+
+  async #load(signal) {
+    const text = this.search.value.trim();
+    const report = await this.#read(unescapeBytes(text), signal);
     if (signal.aborted) return;
-    const listed = report.leases.map((ID) => leases.get(ID)).filter(Boolean);
+    const { contenders, leases } = rowsOf(report);
     const readable = report.partial ? " that you may read" : "";
-    this.found = { contenders, leases, listed, readable, isFiltered: Boolean(contains) };
-    const cut = [
-      [report.lock_count, "locks"],
-      [Math.max(0, ...locks.map(({ count }) => count)), "contenders of a lock"],
-      [report.lease_count, "leases"],
-    ].filter(([total]) => total > limit);
-    const parts = cut.map(([total, noun]) => `${integer(limit)} of ${integer(total)} ${noun}`);
-    this.limit.say(parts.length ? `${parts.join(" and ")} are shown.` : "");
+    this.locks.update(contenders, `No lock${readable} ${text ? "matches" : "is held"}.`);
+    this.leases.update(leases, text ? `No lease${readable} matches.` : `There are no leases${readable}.`);
+    this.limit.say(describeCut(report));
     setText(this.count, plural(report.lease_count, "lease") + readable);
     this.body.hidden = false;
     setProblem(this.problem, "");
-    this.#draw();
-  }
-
-  #draw() {
-    const { contenders, listed, isFiltered, readable } = this.found;
-    this.locks.update(contenders, `No lock${readable} ${isFiltered ? "matches" : "is held"}.`);
-    const none = isFiltered ? `No lease${readable} matches.` : `There are no leases${readable}.`;
-    this.leases.update(listed, none);
   }
 
   #describeSince(since) {
@@ -146,13 +124,6 @@ export class Locks {
     const local = since + (this.v3.cluster.view?.offset ?? 0);
     const age = duration((Date.now() - local) / 1000);
     return [clock(local), h("span", { class: "dim note" }, `${age} ago`)];
-  }
-
-  #describeTimeLeft(ID) {
-    const lease = this.found.leases.get(ID);
-    if (!lease?.expiration) return "–";
-    const granted = h("span", { class: "dim note" }, `of ${duration(lease.granted)}`);
-    return [duration(remainingSeconds(lease, 0)), granted];
   }
 
   #revokeButton(ID) {
@@ -167,9 +138,9 @@ export class Locks {
 
   // Revokes a lease after a confirmation that names its current keys.
   async #revoke(ID) {
-    const lease = await this.holders.lease(ID);
+    const lease = await this.v3.lease(ID);
     const ended = `The lease ${hex(ID)} has already ended.`;
-    if (!lease) notice("action", ended);
+    if (lease.ended) notice("action", ended);
     else if (await confirm(`Revoke the lease ${hex(ID)}?`, consequences(lease), "Revoke")) {
       const what = `Revoking the lease ${hex(ID)}`;
       const result = await attempt(this.v3.cluster, { what, api: "v3" }, () => this.v3.revoke(ID));
@@ -177,6 +148,52 @@ export class Locks {
     }
     this.poller.restart();
   }
+}
+
+// The time does not count down between two reports, because the client may have renewed the lease.
+function describeTimeLeft({ time }) {
+  if (!time) return "–";
+  if (time.left < 0) return "ended";
+  const left = time.left === null ? "not known" : time.left ? duration(time.left) : "under 1 s";
+  return [left, h("span", { class: "dim note" }, `of ${duration(time.granted)}`)];
+}
+
+// Returns the rows of the tables of locks and of leases.
+function rowsOf({ queues, details, times }) {
+  const contenders = queues.flatMap(({ name, count, contenders: queue }) =>
+    queue.map((contender, place) => ({
+      ...contender,
+      ...valueFields(atob(contender.value), contender.bytes),
+      name: atob(name),
+      key: atob(contender.key),
+      ID: contender.lease,
+      time: times[contender.lease],
+      place,
+      count,
+    })),
+  );
+  const leases = details.map((lease) => ({
+    ...lease,
+    ID: lease.id,
+    keys: lease.keys.map(atob),
+    count: lease.key_count,
+    isPartial: lease.partial,
+    time: times[lease.id],
+  }));
+  return { contenders, leases };
+}
+
+// Returns a sentence about the lists that lack rows, or an empty text.
+function describeCut({ lock_count: locks, lease_count: leases, queues, details }) {
+  const sum = (of) => queues.reduce((total, queue) => total + of(queue), 0);
+  const parts = [
+    [queues.length, locks, "locks"],
+    [sum(({ contenders }) => contenders.length), sum(({ count }) => count), "contenders"],
+    [details.length, leases, "leases"],
+  ]
+    .filter(([shown, total]) => shown < total)
+    .map(([shown, total, noun]) => `${integer(shown)} of ${integer(total)} ${noun}`);
+  return parts.length ? `${parts.join(" and ")} are shown.` : "";
 }
 
 function describeState({ place, count }) {

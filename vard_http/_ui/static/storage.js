@@ -4,11 +4,11 @@
 // `h(tag, attributes, ...children)` creates an HTML element.
 import { h, setProblem, setText } from "./dom.js";
 import { bytes, clock, integer, plural } from "./measure.js";
+import { v2UsageOfOlder } from "./older.js";
 import { Table, panel, withBar } from "./table.js";
 import { escapeBytes, toFragment } from "./text.js";
 import { Tiles } from "./tiles.js";
 import { Treemap } from "./treemap.js";
-import { v2Usage } from "./usage.js";
 
 // Three levels reach from the top to Kubernetes' resource types, such as /registry/pods/.
 const DEPTH = 3;
@@ -151,10 +151,15 @@ class ApiStorage {
     this.loading?.abort();
   }
 
-  #read(prefix, depth, largest) {
+  async #read(prefix, depth, largest) {
     const query = { depth, limit: MAX_CHILDREN, largest };
-    if (this.api.isV2) return v2Usage(this.api, prefix, query);
-    return this.v3.report("usage", { prefix: btoa(prefix), ...query }, this.loading.signal);
+    const name = this.api.isV2 ? "v2-usage" : "usage";
+    try {
+      return await this.v3.report(name, { prefix: btoa(prefix), ...query }, this.loading.signal);
+    } catch (error) {
+      if (!this.api.isV2 || error.status !== 404) throw error;
+      return v2UsageOfOlder(this.api, prefix, query);
+    }
   }
 
   async #load() {
@@ -174,14 +179,16 @@ class ApiStorage {
     }
   }
 
-  #show({ root, largest, size, quota, partial, omission, history_since: since }) {
+  #show({ root, largest, size, quota, partial, restricted, history_since: since }) {
     this.root = toNode(root);
     expandDominant(this.root);
     this.body.hidden = false;
     this.picture.hidden = !weightOf(root);
     this.browse.href = this.api.prefixLink(this.api.isV2 ? this.prefix.slice(0, -1) || "/" : this.prefix);
     setText(this.status, `as of ${clock(Date.now())}`);
-    const restriction = partial && "Only the keys that you may read are counted.";
+    const { isV2 } = this.api;
+    const restriction = (isV2 ? restricted : partial) && "Only the keys that you may read are counted.";
+    const omission = isV2 && partial && "Hidden keys are not counted, because only root may list them.";
     setProblem(this.problem, [restriction, omission].filter(Boolean).join(" "));
     this.tiles.set("Keys", integer(root.keys));
     this.tiles.set("Live", bytes(root.bytes));

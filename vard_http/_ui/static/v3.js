@@ -119,7 +119,7 @@ export class V3Keys {
   }
 
   // Returns a report from /ui/vard/NAME, which covers what the user may see of both APIs. Throws an
-  // Error with a message for the user.
+  // Error with a message for the user, and the response's `status`.
   async report(name, body, signal) {
     const { cluster } = this;
     const send = () =>
@@ -135,7 +135,9 @@ export class V3Keys {
     const response = await withToken(cluster, send, isStale);
     signal?.throwIfAborted();
     if (response.ok) return response.value;
-    throw new Error(response.status === 401 ? "Sign in to see this." : reason(response));
+    const { status } = response;
+    const denial = cluster.user ? `${cluster.user} may not see this.` : "Sign in to see this.";
+    throw Object.assign(new Error(status === 401 ? denial : reason(response)), { status });
   }
 
   // Searches the keys for `text`, and with `values` their values too. Returns { nodes, more }.
@@ -353,7 +355,7 @@ export class V3Keys {
     return result;
   }
 
-  // Returns a lease's expiry time, its granted TTL in seconds, whether it has ended, and its
+  // Returns a lease's expiry time, its seconds `left` and `granted`, whether it has ended, and its
   // keys. `keys` is null if the user may not read all of them.
   async lease(ID) {
     let response = await this.call("lease/timetolive", { ID, keys: true });
@@ -363,6 +365,7 @@ export class V3Keys {
     const { TTL = 0, grantedTTL = 0, keys = [] } = response.value;
     return {
       ID,
+      left: Number(TTL),
       ended: Number(TTL) < 0,
       expiration: new Date(Date.now() + 1000 * Math.max(0, Number(TTL))).toISOString(),
       granted: Number(grantedTTL),
@@ -482,17 +485,6 @@ export class V3Keys {
     const response = await this.call("history", { key: btoa(key), before, whole, objects: !whole });
     if (!response.ok) throw new Error(reason(response));
     return response.value;
-  }
-
-  // Returns the keys with a prefix that have changed since `moment`, as { key, old }. `old` is null
-  // if the key did not exist.
-  async was(prefix, moment) {
-    const response = await this.call("history", { key: btoa(prefix), below: true, ...moment });
-    if (!response.ok) throw new Error(reason(response));
-    return response.value.keys.map(({ key, value }) => ({
-      key: atob(key),
-      old: value === null ? null : objectFields(atob(value)),
-    }));
   }
 
   // Returns a Kubernetes object as YAML: at one revision, or at two for a diff. An undefined

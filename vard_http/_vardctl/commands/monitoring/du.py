@@ -16,12 +16,13 @@ from vard_http._monitoring.reports.messages import (
     UsageNode,
     UsageQuery,
     UsageReport,
+    V2UsageReport,
 )
 from vard_http._util.formatting import UNKNOWN, format_size
 from vard_http._util.shell import shell_word
 from vard_http._vardctl.api import api_flags
 from vard_http._vardctl.apis.reports import KEY_COLUMNS, fetch_report, format_name, to_json
-from vard_http._vardctl.apis.v2.usage import V2Usage, measure
+from vard_http._vardctl.apis.v2.usage import measure
 from vard_http._vardctl.options import optional_argument, output_option
 from vard_http._vardctl.output.console import echo, echo_error, echo_json, explain, is_v2_disabled
 from vard_http._vardctl.output.formatting import (
@@ -72,7 +73,7 @@ def du(
     """Show what fills the store, by key prefix, and its largest keys.
 
     Unless an API is chosen, it shows v3, and then v2 if that has keys there. In v2, PREFIX is a
-    directory, and the command reads all of it.
+    directory.
 
     LIVE is the size of the current keys and values. In v3, OLD is that of old revisions, which
     `compact` frees. Both count toward the quota. HISTORY has been compacted, and is kept as key
@@ -81,7 +82,7 @@ def du(
     query = UsageQuery(raw(prefix), depth, limit, largest)
     wants_json = session.wants_json(output)
     if session.options.api == V2:
-        usage = measure(session.client, query, "auto")
+        usage = measure(session, query, "auto")
         if wants_json:
             echo_json(to_json(usage), indent=2)
         else:
@@ -109,10 +110,10 @@ def _measure_v3(session: Session, query: UsageQuery) -> UsageReport:
     return report
 
 
-def _v2_if_it_has_keys(session: Session, query: UsageQuery) -> V2Usage | None:
+def _v2_if_it_has_keys(session: Session, query: UsageQuery) -> V2UsageReport | None:
     try:
         # A backup would also have all of v3, which may be far larger.
-        usage = measure(session.client, query, "listing")
+        usage = measure(session, query, "listing")
     except KeyNotFound, NotDirectory:
         return None
     except ClientError as error:
@@ -122,12 +123,14 @@ def _v2_if_it_has_keys(session: Session, query: UsageQuery) -> V2Usage | None:
     return usage if usage.root.keys else None
 
 
-def _print_v2(usage: V2Usage) -> None:
+def _print_v2(usage: V2UsageReport) -> None:
     rows = [(keys, live, label) for keys, live, _, _, label in _tree_rows(usage.root)]
     echo(format_table(("KEYS", "LIVE", "V2 DIRECTORY"), rows))
     if usage.largest:
         cells = [(live, key) for live, _, key, _ in map(_largest_cells, usage.largest)]
         echo(f"\n{format_table(('LIVE', 'LARGEST V2 KEYS'), cells)}")
+    if usage.restricted:
+        echo_error("only the v2 keys that you may read are counted")
     if usage.partial:
         echo_error(
             "v2's hidden keys are not counted; on vard_http, `vardctl du --v2` as root counts them"

@@ -1,4 +1,8 @@
-// Measures what fills a v2 directory, in the form of the server's report on v3.
+// Builds the reports that a member of 0.14 lacks from its other answers. The page meets such a
+// member when its own is restarted during a rolling upgrade.
+
+import { mapConcurrently } from "./concurrency.js";
+import { below } from "./range.js";
 
 const total = (files) => files.reduce((sum, file) => sum + file.bytes, 0);
 
@@ -33,8 +37,8 @@ function measure(prefix, files, depth, limit) {
   return node;
 }
 
-// Returns { root, largest, omission, partial } for the directory `prefix`, which ends with a slash.
-export async function v2Usage(v2, prefix, { depth, limit, largest }) {
+// Returns the report "v2-usage" for the directory `prefix`, which ends with a slash.
+export async function v2UsageOfOlder(v2, prefix, { depth, limit, largest }) {
   const directory = prefix.slice(0, -1) || "/";
   const { nodes, omission, partial } = await v2.subtree(directory, { readable: true });
   const files = nodes
@@ -46,7 +50,28 @@ export async function v2Usage(v2, prefix, { depth, limit, largest }) {
     largest: files
       .slice(0, largest)
       .map(({ key, bytes }) => ({ key: btoa(key), bytes, old_bytes: 0 })),
-    omission,
-    partial,
+    partial: Boolean(omission),
+    restricted: partial,
   };
+}
+
+// Adds the queues, details and times to the report "locks", without clients and their ages.
+export async function completeOlderLocks(v3, report, limit) {
+  const queues = await mapConcurrently(report.locks, async (name) => {
+    const options = { sort_target: "CREATE", sort_order: "ASCEND", limit };
+    const { nodes, count, isPartial } = await v3.range(below(`${atob(name)}/`), options);
+    const contender = ({ key, raw, bytes, lease }) => ({ key: btoa(key), value: btoa(raw), bytes, lease });
+    return { name, count, contenders: isPartial ? [] : nodes.map(contender) };
+  });
+  const held = queues.flatMap(({ contenders }) => contenders.map(({ lease }) => lease));
+  const ids = [...new Set([...report.leases, ...held])].filter(Boolean);
+  const leases = await mapConcurrently(ids, (ID) => v3.lease(ID));
+  const details = leases.slice(0, report.leases.length).map(({ ID, keys }) => ({
+    id: ID,
+    keys: keys?.map((key) => btoa(key)) ?? [],
+    key_count: keys?.length ?? 0,
+    partial: !keys,
+  }));
+  const times = Object.fromEntries(leases.map(({ ID, granted, left }) => [ID, { granted, left }]));
+  return { ...report, queues, details, times };
 }
