@@ -2,6 +2,7 @@
 
 import asyncio
 import multiprocessing
+import select
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -22,6 +23,7 @@ class FaultyProxy(Proxy):
     hangs = False
 
     async def forward(self, connection, writer, data):
+        self.last_writer = writer
         while self.hangs:  # noqa: ASYNC110
             await asyncio.sleep(0.01)
         await super().forward(connection, writer, data)
@@ -85,6 +87,18 @@ def test_a_broken_connection_fails_no_read(proxy):
     with Client(f"127.0.0.1:{proxy.port}", timeout=TIMEOUT_SECONDS) as client:
         prepare(client)
         proxy.reset_connections()
+        assert reads_rightly(client, "b")
+
+
+def test_what_arrives_between_two_reads_is_no_response(proxy):
+    """HAProxy sends this before it closes an idle connection."""
+    with Client(f"127.0.0.1:{proxy.port}", timeout=TIMEOUT_SECONDS) as client:
+        prepare(client)
+        to_client = proxy.last_writer.get_extra_info("socket").dup()
+        with to_client:
+            to_client.sendall(b"HTTP/1.1 408 Request Time-out\r\nContent-Length: 0\r\n\r\n")
+        (connection,) = client._direct_reads._idle.values()
+        assert select.select([connection._socket], [], [], TIMEOUT_SECONDS)[0]
         assert reads_rightly(client, "b")
 
 

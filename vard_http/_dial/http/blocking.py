@@ -1,5 +1,6 @@
 """A connection for GET requests that uses no event loop."""
 
+import select
 import socket
 import ssl
 from typing import Final, NamedTuple
@@ -73,6 +74,17 @@ class BlockingConnection:
             http.start_next_cycle()
             return True
         return False
+
+    def is_idle(self) -> bool:
+        """Returns whether nothing has arrived since the last response, not even an error.
+
+        Before a proxy closes an idle connection, it may send a 408 that belongs to no request.
+        """
+        if isinstance(self._socket, ssl.SSLSocket) and self._socket.pending():
+            return False
+        poll = select.poll()
+        poll.register(self._socket, select.POLLIN)
+        return not poll.poll(0)
 
     def close(self) -> None:
         """Closes the socket. It sends nothing, so a fork's parent can go on with its copy."""

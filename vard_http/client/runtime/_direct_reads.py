@@ -83,7 +83,7 @@ class DirectReads:
         """Raises OSError."""
         connections = self._connections
         connection = self._idle.pop(os.getpid(), None)
-        if connection is not None and connection.origin != attempt.endpoint:
+        if connection and not (connection.origin == attempt.endpoint and connection.is_idle()):
             connection.close()
             connection = None
         connection = connection or self._connect(attempt)
