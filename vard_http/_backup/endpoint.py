@@ -20,6 +20,7 @@ from vard_http._backup.archive import VERSIONS, Header, write_archive, write_fra
 from vard_http._backup.contents import log
 from vard_http._backup.locations.times import truncate_time
 from vard_http._backup.scheduled.preconditions import incarnation_tag
+from vard_http._backup.subtree import INDEX_HEADER
 from vard_http._backup.subtree_endpoint import subtree_parts
 from vard_http._replica import ReplicaError, ServerReplica
 from vard_http.raft.log import data_bytes
@@ -56,20 +57,22 @@ async def backup(service: Service, request: Request) -> Response:
     top = parameters.get(_SUBTREE)
     replica = service.replica
     download = await room_for_download(replica)
+    headers = [(b"Content-Type", b"application/octet-stream"), service.v2_api.cluster_id]
     parts: Iterator[bytes]
     if top is not None:
         found = await subtree_parts(service, request, top)
         if isinstance(found, Response):
             return without_cors(found)
+        lines, index = found
+        headers.append((INDEX_HEADER.encode(), b"%d" % index))
         timeout = download_timeout_seconds(replica, replica.machine.snapshot_bytes)
-        parts = _with_deadline(replica.clock.monotonic() + timeout, replica, found)
+        parts = _with_deadline(replica.clock.monotonic() + timeout, replica, lines)
     elif parameters.get(b"log") == b"true":
         parts = _log_parts(replica, download)
     else:
         parts = await backup_parts(replica)
     parts = _closing_afterwards(download, parts)
-    content_type = (b"Content-Type", b"application/octet-stream")
-    return Response(200, (content_type, service.v2_api.cluster_id), parts=parts, cors=False)
+    return Response(200, tuple(headers), parts=parts, cors=False)
 
 
 def _closing_afterwards(download: Download, parts: Iterator[bytes]) -> Generator[bytes]:

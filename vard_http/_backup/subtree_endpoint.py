@@ -1,8 +1,9 @@
 """Serves GET /vard/backup?v2-subtree=KEY, which streams the v2 nodes at and below a key."""
 
 import asyncio
-from collections.abc import Iterator
+from collections.abc import Generator, Iterator
 from functools import partial
+from heapq import merge
 from itertools import batched
 from typing import Final
 
@@ -19,11 +20,14 @@ from vard_http._statemachine.v2.tree import find, walk
 _NODES_PER_SLICE: Final = 2000
 """This many nodes are searched before yielding to the event loop."""
 
+_NAMES_PER_SORT: Final = 8 * 1024
+"""A directory's names are sorted in runs of this length, between which the event loop runs."""
+
 
 async def subtree_parts(
     service: Service, request: Request, top: bytes
-) -> Iterator[bytes] | Response:
-    """Returns the parts of the response, or a rejection.
+) -> tuple[Iterator[bytes], int] | Response:
+    """Returns the parts of the response and their etcd index, or a rejection.
 
     A client other than root needs the permission to read all of the directory. The name of a hidden
     node can be a secret, so such a client gets only a subtree that has none.
@@ -38,8 +42,46 @@ async def subtree_parts(
     found = find(store.root, KEYS_PREFIX + top)
     if not_root is not None and await _has_hidden_nodes(found):
         return message_response(403, subtree.HAS_HIDDEN_NODES)
-    rows = ((path, node.value, node.modified, node.expires) for path, node in walk(found, top))
-    return subtree.encode(rows, store.index)
+    return subtree.encode(sorted_rows(found, top), store.index), store.index
+
+
+def sorted_rows(top: Node | Directory | None, path: bytes) -> Iterator[subtree.Row | None]:
+    """Yields the nodes of `walk` in the order of their paths, and None after each long sort."""
+    if top is not None and path:
+        yield _row(path, top)
+    if not isinstance(top, Directory):
+        return
+    stack = [(path + b"/", top, (yield from _sorted_names(top)))]
+    while stack:
+        prefix, directory, names = stack[-1]
+        for name in names:
+            child = directory.children[name.removesuffix(b"/")]
+            if isinstance(child, Directory) and name.endswith(b"/"):
+                stack.append((prefix + name, child, (yield from _sorted_names(child))))
+                break
+            yield _row(prefix + name, child)
+        else:
+            stack.pop()
+
+
+def _sorted_names(directory: Directory) -> Generator[None, None, Iterator[bytes]]:
+    """Returns the names in a directory, and for the content of each subdirectory `NAME/`.
+
+    A subdirectory is not always next to its content: /a-b sorts between /a and /a/b.
+    """
+    runs: list[list[bytes]] = []
+    for children in batched(directory.children.items(), _NAMES_PER_SORT, strict=False):
+        if runs:
+            yield None
+        names = [name for name, _ in children]
+        names += [name + b"/" for name, child in children if isinstance(child, Directory)]
+        runs.append(sorted(names))
+    return iter(merge(*runs))
+
+
+def _row(path: bytes, found: Node | Directory) -> subtree.Row:
+    node = found.node if isinstance(found, Directory) else found
+    return path, node.value, node.modified, node.expires
 
 
 async def _may_read(service: Service, request: Request, directory: bytes) -> bool:

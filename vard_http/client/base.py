@@ -11,7 +11,7 @@ from vard_http._dial.tls import CurrentContext, Tls
 from vard_http._util.invisible import clean_variables
 from vard_http.client import cluster, requests
 from vard_http.client.key_api import KeyApi
-from vard_http.client.model import Member
+from vard_http.client.model import Member, Response
 from vard_http.client.recipes.keepalive import AsyncKeepAlive, KeepAlive
 from vard_http.client.recipes.locks import AsyncElection, AsyncLock, Election, Lock
 from vard_http.client.recipes.mirror import AsyncMirror, Mirror
@@ -23,13 +23,13 @@ from vard_http.client.runtime.methods import (
     factory_method,
     operation_method,
 )
-from vard_http.client.runtime.streams import EventSource, stream_method
+from vard_http.client.runtime.streams import EventSource, Watch, stream_method
 from vard_http.client.runtime.sync import Asynchronous, Blocking, ClientResource
 from vard_http.client.transport._cluster_guard import ClusterGuard, OtherCluster, cluster_id_of
 from vard_http.client.transport.connections import Connections
 from vard_http.client.transport.discovery import discover_endpoints
 from vard_http.client.transport.endpoints import DEFAULT_ENDPOINTS, DEFAULT_TLS_ENDPOINT, Endpoints
-from vard_http.client.transport.exchange import BodyReader, Operation, exchange
+from vard_http.client.transport.exchange import BodyReader, Operation, ResponseReader, exchange
 
 _BLOCKING_STREAM_TIMEOUT_SECONDS = 60.0
 _UNLIMITED_SECONDS = 1e6
@@ -238,6 +238,13 @@ class BlockingBaseClient(Blocking, BaseClient):
         if call.optional_quorum and call.request.method == "GET":
             return self._direct_reads.run(self._exchange(call))
         return self._run(self._call(call))
+
+    def _stream_response(self, request: Request) -> Watch[Response]:
+        """Yields the response of the first endpoint that has one, as `ResponseReader` describes."""
+        timeout = _BLOCKING_STREAM_TIMEOUT_SECONDS
+        request = replace(request, hold=timeout, streamed=True)
+        begin = self._exchange(Call(request, lambda piece: piece, final=True))
+        return Watch(ResponseReader(begin, self._endpoints, timeout), self._connections)
 
 
 class AsyncBaseClient(Asynchronous, BaseClient):

@@ -1,8 +1,11 @@
 """Tests that check, with fake clients, how `dump` reads a subtree and how `load` writes one."""
 
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import nullcontext, suppress
 from email.utils import formatdate
+from itertools import tee
+from random import Random
 from types import SimpleNamespace
 from typing import Any, cast
 from urllib.parse import urlsplit
@@ -10,16 +13,19 @@ from urllib.parse import urlsplit
 import pytest
 
 from tests.harness.in_process.v2_snapshots import dump
+from vard_http._backup import subtree, subtree_endpoint
 from vard_http._backup.archive import Header, write_archive
 from vard_http._migration.execution import CONCURRENT_REQUESTS, execute_phases
 from vard_http._migration.plan import Step
-from vard_http._statemachine.v2 import Store
-from vard_http._vardctl.apis.subtree import read_subtree
+from vard_http._statemachine.v2 import Store, StoreError
+from vard_http._statemachine.v2.tree import walk
+from vard_http._vardctl.apis.subtree import open_subtree, read_subtree
 from vard_http.client import (
     ApiError,
     Client,
     ClientError,
     CompareFailed,
+    InvalidAnswer,
     KeyNotFound,
     Node,
     OutcomeUnknown,
@@ -38,14 +44,15 @@ SECOND = 1_000_000_000  # in nanoseconds
 class _ReadingClient:
     """Fakes a client that returns `backup` for a backup request and `top` for a listing."""
 
-    def __init__(self, backup: Response, top: Node | ClientError) -> None:
-        self._backup = backup
+    def __init__(self, backup: Response | Iterator[Response], top: Node | ClientError) -> None:
+        self._pieces = iter([backup]) if isinstance(backup, Response) else backup
         self._top = top
 
-    def call(self, call: Call[Response]) -> Response:
-        assert call.request.method == "GET"
-        assert call.request.target.startswith("/vard/backup?")
-        return call.read(self._backup)
+    def _stream_response(self, request: Request) -> nullcontext[Iterator[Response]]:
+        assert request.method == "GET"
+        assert request.target.startswith("/vard/backup?")
+        self._pieces, pieces = tee(self._pieces)
+        return nullcontext(pieces)
 
     def get(self, key: str, **_: Any) -> Result:
         if isinstance(self._top, ClientError):
@@ -53,7 +60,7 @@ class _ReadingClient:
         return Result("get", self._top, etcd_index=9)
 
 
-def _client(backup: Response, top: Node | ClientError) -> Client:
+def _client(backup: Response | Iterator[Response], top: Node | ClientError) -> Client:
     return cast(Client, _ReadingClient(backup, top))
 
 
@@ -115,12 +122,60 @@ def test_expired_nodes_and_their_children_are_omitted() -> None:
 def test_listing_is_the_fallback_for_a_failed_backup(status: int, reason: str) -> None:
     client = _client(Response(status, {}, b"no quorum"), _LISTED)
 
-    subtree = read_subtree(client, b"/a")
+    listing = read_subtree(client, b"/a")
 
-    assert subtree.inexact_reason == reason
-    assert subtree.tree == {b"/a": TreeEntry(None), b"/a/k": TreeEntry(b"v", modified=7)}
+    assert listing.inexact_reason == reason
+    assert listing.tree == {b"/a": TreeEntry(None), b"/a/k": TreeEntry(b"v", modified=7)}
     with pytest.raises(ApiError):
         read_subtree(client, b"/a", source="backup")
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_the_pages_have_all_nodes_in_order_however_the_response_is_divided(
+    seed: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(subtree_endpoint, "_NAMES_PER_SORT", 2)
+    rng = Random(seed)
+    store = Store()
+    for _ in range(60):  # "-" sorts before the slash, and "0" after it.
+        names = rng.choices([b"a", b"a-", b"a-b", b"a0", b"_h", b"\xff"], k=rng.randint(1, 4))
+        with suppress(StoreError):
+            store.set(b"/1/" + b"/".join(names), rng.randbytes(3), now=1)
+    top = store.peek(b"/1")
+    wanted = sorted((path, node.value) for path, node in walk(top, b""))
+    is_sorted = bool(seed % 4)  # A member of 0.14 does not sort.
+    rows = list(subtree_endpoint.sorted_rows(top, b""))
+    body = b"".join(subtree.encode(rows if is_sorted else reversed(rows), 7))
+    headers = {"x-etcd-index": "7"} if is_sorted else {}
+    size = rng.randint(1, 300)
+    pieces = [Response(200, headers, body[at : at + size]) for at in range(0, len(body), size)]
+
+    with open_subtree(_client(iter(pieces), _LISTED), b"/") as paged:
+        pages = list(paged.pages)
+
+    assert paged.index == 7
+    assert all(pages)
+    assert [(path, entry.value) for page in pages for path, entry in page.items()] == wanted
+    cut = Response(200, headers, body[: rng.randrange(len(body) - 1)])
+    with pytest.raises(InvalidAnswer):
+        read_subtree(_client(cut, _LISTED), b"/")
+
+
+def test_a_page_is_passed_on_before_the_next_is_read_and_the_end_is_required() -> None:
+    rows = [(b"/a", None, 1, 0), None, (b"/a/k", b"v", 2, 0), None]
+    *lines, _end = subtree.encode(rows, 2)
+    sent = []
+
+    def pieces() -> Iterator[Response]:
+        for line in lines:
+            sent.append(line)
+            yield Response(200, {"x-etcd-index": "2"}, line)
+
+    with open_subtree(_client(pieces(), _LISTED), b"/a") as paged:
+        assert (list(next(paged.pages)), len(sent)) == ([b"/a"], 1)
+        assert (list(next(paged.pages)), len(sent)) == ([b"/a/k"], 2)
+        with pytest.raises(InvalidAnswer, match="cut short"):
+            next(paged.pages)
 
 
 def test_key_missing_from_the_backup_raises_key_not_found() -> None:
@@ -131,9 +186,9 @@ def test_key_missing_from_the_backup_raises_key_not_found() -> None:
 
 def test_nodes_with_replacement_characters_are_flagged() -> None:
     top = Node("/", dir=True, nodes=(Node("/\ufffd", "v"), Node("/a", "\ufffd"), Node("/b", "v")))
-    subtree = read_subtree(_client(Response(404, {}, b""), top), b"/")
+    listing = read_subtree(_client(Response(404, {}, b""), top), b"/")
 
-    assert sorted(possibly_mangled_paths(subtree.tree)) == [b"/a", "/\ufffd".encode()]
+    assert sorted(possibly_mangled_paths(listing.tree)) == [b"/a", "/\ufffd".encode()]
 
 
 def test_tree_has_no_entry_for_the_root() -> None:

@@ -12,8 +12,10 @@ from vard_http._vardctl.apis.dump_format import (
     Document,
     DocumentError,
     FileFormat,
-    encode_document,
+    V2Header,
+    encode_v2_file,
 )
+from vard_http._vardctl.apis.subtree import pages_of
 from vard_http.client._tree import Tree, TreeEntry
 
 pytestmark = pytest.mark.ci
@@ -34,7 +36,8 @@ _ENTRIES = st.builds(TreeEntry, st.none() | _VALUES, _TTLS, st.just(0))  # A dum
 
 
 def write_document(document, file_format):
-    return b"".join(encode_document(document, file_format))
+    header = V2Header(document.key, document.index, document.taken, document.exact)
+    return b"".join(encode_v2_file(header, pages_of(document.tree), file_format))
 
 
 def _without_children_of_files(tree: Tree) -> Tree:

@@ -5,12 +5,13 @@ from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from vard_http._vardctl.apis.dump_format import (
-    Document,
     DocumentError,
-    encode_document,
+    V2Header,
+    encode_v2_file,
     may_be_cut,
     parse_file,
 )
+from vard_http._vardctl.apis.subtree import pages_of
 from vard_http._vardctl.apis.v3.dump_format import V3Header, encode_v3_file, v3_document_of
 from vard_http.client._tree import TreeEntry
 from vard_http.client.v3 import KeyValue
@@ -28,7 +29,7 @@ VALUES = st.lists(
 
 def v2_dump(values, file_format):
     tree = {b"/app/%d" % at: TreeEntry(value, 600) for at, value in enumerate(values)}
-    return b"".join(encode_document(Document(b"/app", tree, 17, TAKEN), file_format))
+    return b"".join(encode_v2_file(V2Header(b"/app", 17, TAKEN, True), pages_of(tree), file_format))
 
 
 def v3_dump(values, file_format):

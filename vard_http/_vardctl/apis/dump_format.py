@@ -5,8 +5,8 @@ It has the layout that both APIs share, and v2's documents. v3/dump_format.py ha
 
 from collections.abc import Callable, Iterable, Iterator
 from datetime import UTC, datetime
-from itertools import batched
-from typing import Any, Final, Literal
+from itertools import starmap
+from typing import Any, Final, Literal, NamedTuple
 
 import msgspec
 
@@ -26,8 +26,6 @@ V3_API: Final = 3
 """The values of the field `api`."""
 
 _MAX_TTL_SECONDS: Final = (1 << 63) - 1
-
-_NODES_PER_PART: Final = 200
 
 _OR_CUT: Final = "or one that was cut short"
 
@@ -59,13 +57,23 @@ def current_time() -> str:
     return datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
 
 
-def encode_document(document: Document, file_format: FileFormat) -> Iterator[bytes]:
-    """Yields the file as UTF-8 text. It lists the nodes in order, parents first."""
-    header = encode_field("key", document.key)
-    header |= {"index": document.index, "taken": document.taken, "exact": document.exact}
-    nodes = (_encode_node(path, document.tree[path]) for path in sorted(document.tree))
-    pages = map(list, batched(nodes, _NODES_PER_PART, strict=False))
-    return encode_file(header, pages, file_format)
+class V2Header(NamedTuple):
+    """Has the fields of a `Document` that precede its nodes."""
+
+    key: bytes
+    etcd_index: int
+    taken: str
+    exact: bool
+
+
+def encode_v2_file(
+    header: V2Header, pages: Iterable[Tree], file_format: FileFormat
+) -> Iterator[bytes]:
+    """Yields a file as UTF-8 text, one page at a time."""
+    fields = encode_field("key", header.key)
+    fields |= {"index": header.etcd_index, "taken": header.taken, "exact": header.exact}
+    nodes = (list(starmap(_encode_node, page.items())) for page in pages)
+    return encode_file(fields, nodes, file_format)
 
 
 def encode_file(
@@ -116,9 +124,19 @@ def _encode_yaml(
 
 
 def _encode_node(path: bytes, entry: TreeEntry) -> Fields:
-    record = encode_field("key", path)
-    record |= {"dir": True} if entry.value is None else encode_field("value", entry.value)
-    return record if entry.ttl is None else {**record, "ttl": entry.ttl}
+    value, ttl, _ = entry
+    record = (
+        encode_field("key", path) | {"dir": True} if value is None else encode_pair(path, value)
+    )
+    return record if ttl is None else {**record, "ttl": ttl}
+
+
+def encode_pair(key: bytes, value: bytes) -> Fields:
+    """Returns the fields of a key with its value."""
+    try:
+        return {"key": key.decode(), "value": value.decode()}
+    except UnicodeDecodeError:
+        return encode_field("key", key) | encode_field("value", value)
 
 
 class _KeyFields(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):

@@ -5,9 +5,11 @@ taken from a member's backup if possible, and from a listing only as a fallback.
 """
 
 import time
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
 from email.utils import parsedate_to_datetime
 from http import HTTPStatus
+from itertools import batched, chain, islice
 from typing import Final, Literal
 from urllib.parse import quote
 
@@ -23,12 +25,12 @@ from vard_http.client._tree import (
     read_listing,
     text_of,
 )
-from vard_http.client.requests import Call, Request
+from vard_http.client.requests import get_request
+from vard_http.client.v3.messages import LineSplitter
 
 Source = Literal["auto", "backup", "listing"]
 
-_BACKUP_TIMEOUT_SECONDS: Final = 600.0
-"""Limits how long a backup may take to arrive once the response has started."""
+_NODES_PER_PAGE: Final = 200
 
 _MIN_CLOCK_SKEW_SECONDS: Final = 2
 """The Date header has whole seconds, so a smaller difference does not prove clock skew."""
@@ -54,65 +56,127 @@ class Subtree(msgspec.Struct, frozen=True):
     inexact_reason: str = ""
 
 
+class PagedSubtree(msgspec.Struct, frozen=True):
+    """Is a `Subtree` whose nodes come in the order of their paths. No page is empty."""
+
+    pages: Iterator[Tree]
+    index: int
+    inexact_reason: str = ""
+
+    def read_all(self) -> Subtree:
+        tree: Tree = {}
+        for page in self.pages:
+            tree |= page
+        return Subtree(tree, self.index, self.inexact_reason)
+
+
+def pages_of(tree: Tree) -> Iterator[Tree]:
+    """Yields the nodes of a tree as the pages of a `PagedSubtree`."""
+    return map(dict, batched(sorted(tree.items()), _NODES_PER_PAGE, strict=False))
+
+
 def read_subtree(
     client: Client, key: bytes, *, source: Source = "auto", hidden: Iterable[bytes] = ()
 ) -> Subtree:
-    """Returns `key` and everything below it, including all writes acknowledged before the call.
+    """Returns all pages of `open_subtree` at once."""
+    with open_subtree(client, key, source=source, hidden=hidden) as paged:
+        return paged.read_all()
+
+
+@contextmanager
+def open_subtree(
+    client: Client, key: bytes, *, source: Source = "auto", hidden: Iterable[bytes] = ()
+) -> Iterator[PagedSubtree]:
+    """Yields `key` and everything below it, including all writes acknowledged before the call.
 
     `auto` uses a backup, and falls back to a listing if the server refuses that. A listing
     also fetches the `hidden` nodes below `key` that exist. Nodes due to expire are omitted.
+    Of a backup, only one page is in memory at a time.
 
     Raises KeyNotFound, NotDirectory, ApiError (only for `backup`) and the client's other errors.
     """
-    if source == "listing":
-        return Subtree(*read_listing(client, key, hidden), "a listing was requested")
-    target = f"/vard/backup?v2-subtree={quote(key)}"
-    request = Request("GET", target, repeatable=True, hold=_BACKUP_TIMEOUT_SECONDS)
-    response = client.call(Call(request, lambda response: response, final=True))
-    if response.status == HTTPStatus.OK:
-        return _read_backup(client, key, response)
+    reason = "a listing was requested"
+    if source != "listing":
+        with client._stream_response(get_request(f"/vard/backup?v2-subtree={quote(key)}")) as rest:
+            first = next(rest)
+            if first.status == HTTPStatus.OK:
+                yield _read_backup(client, key, first, rest)
+                return
+        reason = _describe_refusal(first)
+        if source == "backup":
+            raise ApiError(first.status, reason)
+    tree, index = read_listing(client, key, hidden)
+    yield PagedSubtree(pages_of(tree), index, reason)
+
+
+def _describe_refusal(response: Response) -> str:
     body = response.body[:_MAX_QUOTED_BODY_BYTES].decode(errors="replace")
-    reason = _NO_BACKUP_REASONS.get(
-        response.status, f"the server returned {response.status}: {body}"
-    )
     if subtree.HAS_HIDDEN_NODES in body:
-        reason = subtree.HAS_HIDDEN_NODES
-    if source == "backup":
-        raise ApiError(response.status, reason)
-    return Subtree(*read_listing(client, key, hidden), reason)
+        return subtree.HAS_HIDDEN_NODES
+    return _NO_BACKUP_REASONS.get(response.status, f"the server returned {response.status}: {body}")
 
 
-def _read_backup(client: Client, key: bytes, response: Response) -> Subtree:
-    nodes, index = _decode(response.body, key)
-    if not nodes and key != b"/":
+def _read_backup(
+    client: Client, key: bytes, first: Response, rest: Iterator[Response]
+) -> PagedSubtree:
+    times = _server_times_ns(first)
+    pieces = (piece.body for piece in chain([first], rest))
+    if subtree.INDEX_HEADER.lower() in first.headers:
+        lines, index = _decode_sorted(pieces), first.number(subtree.INDEX_HEADER.lower())
+    else:
+        lines, index = _decode_unsorted(b"".join(pieces), key)
+    first_line = list(islice(lines, 1))
+    if not first_line and key != b"/":
         client.get(text_of(key), quorum=True)  # raises the server's own error for the missing key
-    sent_at, now = _server_times_ns(response)
-    # A node that has come due during the transfer may have been refreshed meanwhile.
-    expired = {path for path, _, _, expires in nodes if expires and expires <= sent_at}
-    tree: Tree = {}
-    for path, value, modified, expires in nodes:
-        if expired and not expired.isdisjoint((path, *parents(path))):
-            continue  # the node or one of its parents is about to be deleted
-        ttl = None
-        if expires:
-            ttl = max(1, -((now - expires) // NANOSECONDS_PER_SECOND))  # rounds up
-        tree[path] = TreeEntry(value, ttl, modified)
-    return Subtree(tree, index)
+    return PagedSubtree(_unexpired_pages(chain(first_line, lines), *times), index)
 
 
-def _decode(body: bytes, key: bytes) -> tuple[list[subtree.Row], int]:
-    """Returns the nodes and the etcd index in a member's response. Raises InvalidAnswer."""
+def _unexpired_pages(
+    lines: Iterable[Iterable[subtree.Row]], sent_at: int, now: int
+) -> Iterator[Tree]:
+    """Yields the nodes with the TTLs that they have `now`. Parents must precede their children."""
+    expired = set()
+    for line in lines:
+        page: Tree = {}
+        for path, value, modified, expires in line:
+            # A node that comes due during the transfer may be refreshed meanwhile.
+            if expires and expires <= sent_at:
+                expired.add(path)
+            if expired and not expired.isdisjoint((path, *parents(path))):
+                continue  # the node or one of its parents is about to be deleted
+            ttl = None
+            if expires:
+                ttl = max(1, -((now - expires) // NANOSECONDS_PER_SECOND))  # rounds up
+            page[path] = TreeEntry(value, ttl, modified)
+        if page:
+            yield page
+
+
+def _decode_sorted(pieces: Iterable[bytes]) -> Iterator[Iterable[subtree.Row]]:
+    """Yields the nodes in each line of a member's response. Raises InvalidAnswer."""
+    try:
+        yield from subtree.decode_lines(chain.from_iterable(map(LineSplitter().feed, pieces)))
+    except msgspec.DecodeError as error:
+        raise InvalidAnswer(str(error)) from error
+
+
+def _decode_unsorted(body: bytes, key: bytes) -> tuple[Iterator[Iterable[subtree.Row]], int]:
+    """Sorts the response of a member before 0.15, and returns it with its etcd index.
+
+    Raises InvalidAnswer.
+    """
     try:
         if body.startswith(b"["):
-            return subtree.decode(body)
-        # A member of 0.13 ignores the query, and sends a whole backup.
-        from vard_http._backup.archive import read_nodes  # This imports the whole server.
+            rows, index = subtree.decode(body)
+        else:  # A member of 0.13 ignores the query, and sends a whole backup.
+            from vard_http._backup.archive import read_nodes  # This imports the whole server.
 
-        header, nodes = read_nodes(body, "the backup", key)
+            header, nodes = read_nodes(body, "the backup", key)
+            rows = [(path, node.value, node.modified, node.expires) for path, node in nodes]
+            index = header.etcd_index
     except (TransferError, msgspec.DecodeError) as error:
         raise InvalidAnswer(str(error)) from error
-    rows = [(path, node.value, node.modified, node.expires) for path, node in nodes]
-    return rows, header.etcd_index
+    return batched(sorted(rows), _NODES_PER_PAGE, strict=False), index
 
 
 def _server_times_ns(response: Response) -> tuple[int, int]:

@@ -178,6 +178,7 @@ def exchange[T](call: Call[T], endpoints: Endpoints, timeout: float | None = Non
     """Tries each endpoint once, until one gives a final response. Returns the call's result.
 
     A member that fails a read because the leader has changed is tried a second time.
+    A `streamed` call ends with the first piece of the body, and leaves its response open.
     Raises the errors of `call.read`, OutcomeUnknown, and ClusterUnavailable if all endpoints fail.
     If the call is cancelled while it waits, the next call begins with another endpoint. Otherwise a
     caller with a shorter timeout than the client's would never leave a member that hangs.
@@ -197,7 +198,9 @@ def exchange[T](call: Call[T], endpoints: Endpoints, timeout: float | None = Non
         except CancelledError:
             endpoints.avoid(endpoint)
             raise
-        assert not isinstance(outcome, Open)
+        if isinstance(outcome, Open):
+            assert call.request.streamed
+            outcome = outcome.head
         decision = decide(outcome, repeatable=call.request.repeatable, final=call.final)
         if decision is Decision.DONE:
             assert isinstance(outcome, Response)
@@ -278,16 +281,42 @@ class BodyReader:
         if outcome is None:
             outcome = yield Listen(self._attempt.request.hold)
         self._outcome = None
-        if isinstance(outcome, Open) and outcome.head.body:
-            return outcome.head.body
-        endpoint = self._attempt.endpoint
-        self._endpoints.avoid(endpoint)
-        if not isinstance(outcome, Response):
-            reason = outcome.reason if isinstance(outcome, Failure) else "timed out"
-            raise ClusterUnavailable({endpoint: reason})
-        if outcome.status != HTTPStatus.OK:
-            raise error_from_response(outcome)
-        raise StopAsyncIteration
+        if not (isinstance(outcome, Open) and outcome.head.body):
+            self._endpoints.avoid(self._attempt.endpoint)
+        return _piece_of(outcome, self._attempt.endpoint).body
+
+
+class ResponseReader:
+    """Yields the response to a `streamed` call in pieces, each with the status and the headers.
+
+    `begin` is the call's exchange, so the call fails over until its first piece has arrived.
+    Unless the status is 200, that piece is the whole response, and no other may be requested.
+    """
+
+    def __init__(self, begin: Operation[Response], endpoints: Endpoints, timeout: float) -> None:
+        self._begin = begin
+        self._endpoints = endpoints
+        self._timeout = timeout
+
+    def start(self) -> Operation[None]:
+        self._first: Response | None = yield from self._begin
+        self._endpoint = self._endpoints.order()[0]
+
+    def next(self) -> Operation[Response]:
+        first, self._first = self._first, None
+        return first or _piece_of((yield Listen(self._timeout)), self._endpoint)
+
+
+def _piece_of(outcome: Outcome, endpoint: str) -> Response:
+    """Returns what has arrived of a streamed response. Raises StopAsyncIteration at its end."""
+    if isinstance(outcome, Open) and outcome.head.body:
+        return outcome.head
+    if not isinstance(outcome, Response):
+        reason = outcome.reason if isinstance(outcome, Failure) else "timed out"
+        raise ClusterUnavailable({endpoint: reason})
+    if outcome.status != HTTPStatus.OK:
+        raise error_from_response(outcome)
+    raise StopAsyncIteration
 
 
 def _redirected(attempt: Attempt, location: str, endpoints: Endpoints) -> Attempt:

@@ -1,6 +1,6 @@
 """`Transfer` with the v2 API, using the planner of `vard_http._backup`."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 
 from vard_http._migration.execution import execute_phases
 from vard_http._migration.plan import Mode, make_plan
@@ -9,12 +9,13 @@ from vard_http._vardctl.apis.dump_format import (
     Document,
     DumpFile,
     FileFormat,
+    V2Header,
     current_time,
     document_of,
-    encode_document,
+    encode_v2_file,
 )
 from vard_http._vardctl.apis.hints import v3_key_hint
-from vard_http._vardctl.apis.subtree import Source, Subtree, read_subtree
+from vard_http._vardctl.apis.subtree import Source, Subtree, open_subtree, pages_of, read_subtree
 from vard_http._vardctl.apis.transfer import Dump, Load, Transfer, Writer
 from vard_http._vardctl.apis.v2.keyspace import hinting_at_v3
 from vard_http._vardctl.output.console import ExitCode, command_error, echo_error
@@ -47,24 +48,24 @@ class V2Transfer(Transfer):
             if not is_within(path, root):
                 reason = f"--hidden {printable_path(path)} is not below {printable_path(root)}"
                 raise command_error(ExitCode.BAD_ARGUMENTS, reason)
-        with hinting_at_v3(self._session, key):
-            subtree = read_subtree(self._session.client, root, source=source, hidden=hidden_paths)
-        exact = not subtree.inexact_reason
-        if not exact and source != "listing" and _may_lack_data(root, subtree.tree):
-            reason = (
-                "the dump would lack hidden nodes, whose names start with _, and bytes that are not"
-                f" UTF-8, because {subtree.inexact_reason}. To accept that, give --source listing,"
-                " and name the hidden nodes that you need with --hidden"
-            )
-            raise command_error(ExitCode.BAD_ARGUMENTS, reason)
-        document = Document(root, subtree.tree, subtree.index, current_time(), exact)
-        summary = f"{pluralize(len(subtree.tree), 'node', 'nodes')} of {printable_path(root)}"
-        warnings = [] if exact else list(_describe_omissions(subtree))
-        if not subtree.tree and (hint := v3_key_hint(self._session, key)):
+        client = self._session.client
+        with (
+            hinting_at_v3(self._session, key),
+            open_subtree(client, root, source=source, hidden=hidden_paths) as subtree,
+        ):
+            pages = subtree.pages
+            warnings: list[str] = []
+            if subtree.inexact_reason:
+                listing = subtree.read_all()
+                if source != "listing":
+                    _require_no_loss(root, listing)
+                pages = pages_of(listing.tree)
+                warnings += _describe_omissions(listing)
+            header = V2Header(root, subtree.index, current_time(), not subtree.inexact_reason)
+            count = _write_file(header, pages, file_format, write)
+        if not count and (hint := v3_key_hint(self._session, key)):
             warnings.append(f"The dump is empty, because v2 has no keys{hint}")
-        for part in encode_document(document, file_format):
-            write(part)
-        return Dump(summary, warnings)
+        return Dump(f"{pluralize(count, 'node', 'nodes')} of {printable_path(root)}", warnings)
 
     def plan_load(self, file: DumpFile, to: str | None, mode: Mode) -> Load:
         client = self._session.client
@@ -86,10 +87,32 @@ class V2Transfer(Transfer):
         return Load(plan, warnings, lambda: execute_phases(client, plan.phases))
 
 
-def _may_lack_data(root: bytes, listing: Tree) -> bool:
-    """Returns False only for a single key in UTF-8, since any directory can hide nodes."""
-    entry = listing.get(root)
-    return entry is None or entry.is_directory or bool(possibly_mangled_paths(listing))
+def _write_file(
+    header: V2Header, pages: Iterable[Tree], file_format: FileFormat, write: Writer
+) -> int:
+    """Returns the number of nodes that it has written."""
+    count = 0
+
+    def counted(page: Tree) -> Tree:
+        nonlocal count
+        count += len(page)
+        return page
+
+    for part in encode_v2_file(header, map(counted, pages), file_format):
+        write(part)
+    return count
+
+
+def _require_no_loss(root: bytes, listing: Subtree) -> None:
+    """Raises CommandError except for a single key in UTF-8, since any directory can hide nodes."""
+    entry = listing.tree.get(root)
+    if entry is None or entry.is_directory or possibly_mangled_paths(listing.tree):
+        reason = (
+            "the dump would lack hidden nodes, whose names start with _, and bytes that are not"
+            f" UTF-8, because {listing.inexact_reason}. To accept that, give --source listing,"
+            " and name the hidden nodes that you need with --hidden"
+        )
+        raise command_error(ExitCode.BAD_ARGUMENTS, reason)
 
 
 def _describe_omissions(subtree: Subtree) -> Iterator[str]:

@@ -14,6 +14,7 @@ from vard_http._vardctl.apis.dump_format import (
     decode_entry,
     decode_key,
     encode_file,
+    encode_pair,
 )
 from vard_http._vardctl.apis.v3.leases import format_lease, parse_lease
 from vard_http._vardctl.apis.v3.ranges import is_in_subtree
@@ -62,7 +63,7 @@ def encode_v3_file(
     leases: set[int] = set()
 
     def encode_node(kv: KeyValue) -> Fields:
-        node = encode_field("key", kv.key) | encode_field("value", kv.value)
+        node = encode_pair(kv.key, kv.value)
         if kv.lease:
             leases.add(kv.lease)
             node["lease"] = format_lease(kv.lease)
