@@ -1,7 +1,7 @@
 """Reads the values that many keys had at a past time.
 
 The history has two sources. v2 changes are written to the history table as they are applied, and
-history_v2.py reads them. v3 changes are rows of the MVCC store, which stay after a
+_history/v2.py reads them. v3 changes are rows of the MVCC store, which stay after a
 compaction. The table also has the v3 changes that version 0.6 or older has compacted.
 """
 

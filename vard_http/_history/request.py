@@ -27,7 +27,7 @@ class HistoryUnavailable(Exception):
 
 
 class Scan(msgspec.Struct):
-    """Selects the v3 keys with these bytes in them, for history_scan.py."""
+    """Selects the v3 keys with these bytes in them, for scan.py."""
 
     contains: bytes = b""
     suffix: bytes = b""
@@ -39,7 +39,7 @@ class Scan(msgspec.Struct):
 
 
 class Summary(msgspec.Struct):
-    """Selects the last `count` writes, or deletions, for history_summary.py."""
+    """Selects the last `count` writes, or deletions, for summary.py."""
 
     count: Annotated[int, msgspec.Meta(ge=1, le=10_000)] = 20
     deleted: bool = False

@@ -4,7 +4,7 @@ from typing import Protocol
 
 
 class Clock(Protocol):
-    """Provides the current time. The module `util.clocks` satisfies this protocol."""
+    """Provides the current time. The module _util/clocks.py satisfies this protocol."""
 
     def monotonic(self) -> float:
         """Returns seconds on a clock that never goes backward."""

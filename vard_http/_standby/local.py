@@ -5,7 +5,7 @@ import contextlib
 import errno
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from functools import partial
-from itertools import islice
+from itertools import batched
 from typing import Final, TypedDict, Unpack
 
 from msgspec.structs import replace
@@ -226,11 +226,11 @@ class LocalCopy:
     async def set_leases(self, ttls: Mapping[int, int], ended: Iterable[int] = ()) -> None:
         get = self.store.leases.get
         new = ((id, ttl) for id, ttl in ttls.items() if not (own := get(id)) or own.ttl != ttl)
-        while granted := dict(islice(new, _LEASES_PER_ENTRY)):
-            await self.propose(commands.SetLeases(granted))
+        for granted in batched(new, _LEASES_PER_ENTRY, strict=False):
+            await self.propose(commands.SetLeases(dict(granted)))
         unused = (id for id in ended if (own := get(id)) and not own.keys)
-        while ids := list(islice(unused, _LEASES_PER_ENTRY)):
-            await self.propose(commands.SetLeases(ended=ids))
+        for ids in batched(unused, _LEASES_PER_ENTRY, strict=False):
+            await self.propose(commands.SetLeases(ended=list(ids)))
 
     async def observe(self, connection: SourceConnection) -> pb.ResponseHeader:
         """Returns the source's position. Raises Replaced if that is behind an earlier one."""

@@ -10,7 +10,7 @@
 | `backup_progress` | `backup progress` | one chunk, once a continuous backup has run |
 | `incarnation_applier` | `history id` | one chunk, once the incarnation has an ID |
 | `bump` | `bump` | none: it changes the counters of both stores |
-| v3 store (`statemachine/mvcc/`) | several kinds; see `appliers` | its own chunks; see `appliers` |
+| v3 store (`mvcc/`) | several kinds; see `appliers` | its own chunks; see `appliers` |
 
 `sync` carries the leader's time. It is the only command that makes v2 keys expire.
 

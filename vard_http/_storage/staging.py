@@ -39,7 +39,7 @@ class _Draft(NamedTuple):
 
 
 class StagedState:
-    """Implements `statemachine.protocol.Staging`. Any write may be retried after StorageFull."""
+    """Implements the state machine's `Staging`. Any write may be retried after StorageFull."""
 
     def __init__(
         self,

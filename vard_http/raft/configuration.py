@@ -1,8 +1,4 @@
-"""Computes quorums and single-server membership changes (thesis chapter 4).
-
-Raft.v is the formally verified Raft of the Verdi project. "Thesis" is Diego Ongaro's dissertation
-on Raft.
-"""
+"""Computes quorums and single-server membership changes (thesis chapter 4)."""
 
 from collections.abc import Iterable, Mapping
 from typing import Literal

@@ -9,8 +9,6 @@ and receives the resulting work as `Ready` objects. One Ready cycle looks like t
 
 Further cycles may run during the write of step 2. Their Readys have nothing to persist, because
 whatever needs the disk waits in the core for the next write. So writes never overlap.
-
-Raft.v is the formally verified Raft of the Verdi project.
 """
 
 from collections.abc import Sequence

@@ -1,8 +1,4 @@
-"""Checks the term of an incoming message and dispatches it to its handler.
-
-Raft.v is the formally verified Raft of the Verdi project. "Thesis" is Diego Ongaro's dissertation
-on Raft.
-"""
+"""Checks the term of an incoming message and dispatches it to its handler."""
 
 from typing import Final
 

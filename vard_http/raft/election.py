@@ -1,9 +1,6 @@
 """Implements leader election with pre-vote (thesis 3.4 and 9.6).
 
 It corresponds to `handleTimeout`, `handleRequestVote` and `handleRequestVoteReply` in Raft.v.
-
-Raft.v is the formally verified Raft of the Verdi project. "Thesis" is Diego Ongaro's dissertation
-on Raft.
 """
 
 from vard_http.raft.configuration import is_quorum

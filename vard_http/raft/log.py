@@ -1,8 +1,4 @@
-"""The in-memory Raft log: all entries since the last compaction.
-
-Raft.v is the formally verified Raft of the Verdi project. "Thesis" is Diego Ongaro's dissertation
-on Raft.
-"""
+"""The in-memory Raft log: all entries since the last compaction."""
 
 from bisect import bisect_right
 from collections.abc import Iterator, Sequence

@@ -6,9 +6,6 @@ and the core receives it as a separate argument, as in Raft.v's `handleMessage s
 
 Decoding enforces the bounds on the numeric types below, so no value can outgrow the 64 bits that
 storage has for it. Field order and tags are part of the wire and storage formats.
-
-Raft.v is the formally verified Raft of the Verdi project. "Thesis" is Diego Ongaro's dissertation
-on Raft.
 """
 
 from typing import Annotated, Final, final

@@ -1,7 +1,4 @@
-"""Tracks the leader's view of each follower (Raft.v `nextIndex`, `matchIndex`).
-
-Raft.v is the formally verified Raft of the Verdi project.
-"""
+"""Tracks the leader's view of each follower (Raft.v `nextIndex`, `matchIndex`)."""
 
 from collections import deque
 from dataclasses import dataclass, field

@@ -17,9 +17,6 @@ any delay.
 
 A follower acknowledges entries once they are durable. Meanwhile it replies to heartbeats and read
 rounds with what it has *received*, so the leader keeps sending to a follower whose disk is slow.
-
-Raft.v is the formally verified Raft of the Verdi project. "Thesis" is Diego Ongaro's dissertation
-on Raft.
 """
 
 from bisect import bisect_right

@@ -1,9 +1,6 @@
 """A server's Raft state, its settings and its role changes.
 
 The handlers in the other modules of this package operate on `State`.
-
-Raft.v is the formally verified Raft of the Verdi project. "Thesis" is Diego Ongaro's dissertation
-on Raft.
 """
 
 from collections import deque

@@ -103,8 +103,11 @@ def test_mypy_follows_the_public_modules_of_the_installed_wheel(commands, tmp_pa
     assert "no issues" in output(commands, "python", "-m", "mypy", *arguments)
 
 
-def test_the_installed_wheel_has_the_import_paths_of_all_releases(commands, tmp_path):
-    paths = (line.split()[1] for line in sorted(recorded()) if line.startswith("import "))
+def test_the_installed_wheel_has_all_public_names(commands, tmp_path):
+    # Attributes and parameters are left out, because instances alone may have them.
+    matches = (re.fullmatch(r"python ((?:[a-z0-9_]+\.)+[A-Z]\w*)", line) for line in recorded())
+    paths = sorted(match[1] for match in matches if match)
+    assert {"vard_http.client.Client", "vard_http.embed.Server"} <= set(paths)
     lines = [f"pkgutil.resolve_name({path!r})" for path in paths]
     program = tmp_path / "imports.py"
     program.write_text(

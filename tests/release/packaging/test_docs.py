@@ -1,9 +1,10 @@
-"""Checks that the examples in the docs work, and that the files they name exist."""
+"""Checks that the examples in the docs work, and that the files that docs and source name exist."""
 
 import ast
 import re
 import shutil
 import subprocess
+from functools import cache
 
 import pytest
 
@@ -108,10 +109,30 @@ def _without_a_user(server: Server, path: str) -> int:
 @pytest.mark.parametrize("page", ["CONTRIBUTING.md", *INTERNALS])
 def test_source_files_named_in_a_page_exist(page: str) -> None:
     paths = set(re.findall(r"`(\w+/[\w/]+\.py)[`:]", (ROOT / page).read_text()))
+    assert paths - _citable_paths() == set()
+
+
+@pytest.mark.smoke
+@pytest.mark.parametrize("folder", ["vard_http", "loadtest"])
+def test_files_named_in_the_source_exist(folder: str) -> None:
+    citation = re.compile(r"(?<![\w./-])(?:[\w/]+\.py|docs/[\w/-]+\.md)\b")
+    missing = {
+        (str(file.relative_to(ROOT)), path)
+        for pattern in ("*.py", "*.js", "*.go")
+        for file in (ROOT / folder).rglob(pattern)
+        for path in citation.findall(file.read_text())
+        if path not in _citable_paths()
+    }
+    assert missing == set()
+
+
+@cache
+def _citable_paths() -> set[str]:
+    """Returns the paths of all modules and pages, also without their leading folders."""
     folders = ("vard_http", "tests", "loadtest", "scripts")
-    files = [str(file) for folder in folders for file in (ROOT / folder).rglob("*.py")]
-    # A page may leave out the leading folders of a path.
-    assert {path for path in paths if not any(f.endswith(f"/{path}") for f in files)} == set()
+    modules = (file for folder in folders for file in (ROOT / folder).rglob("*.py"))
+    paths = [file.relative_to(ROOT).parts for file in (*modules, *DOCS.rglob("*.md"))]
+    return {"/".join(parts[start:]) for parts in paths for start in range(len(parts))}
 
 
 @pytest.mark.smoke

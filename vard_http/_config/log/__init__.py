@@ -1,4 +1,4 @@
-"""Puts the logging flags into effect. Components log through `util.logger`.
+"""Puts the logging flags into effect. Components log through _util/logger.py.
 
 Start with setup.py.
 """

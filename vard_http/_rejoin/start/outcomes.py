@@ -1,4 +1,4 @@
-"""The results of `decide_start`. `rejoin.messages` has the text and the remedy of each cause."""
+"""The results of `decide_start`. _rejoin/messages.py has each cause's text and remedy."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field

@@ -1,6 +1,5 @@
 // Draws SVG line charts that scroll with time.
 
-// `h` creates an HTML element and `s` an SVG element.
 import { h, s, setAttribute, setText } from "./dom.js";
 import { duration, niceCeiling } from "./measure.js";
 

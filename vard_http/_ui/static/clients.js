@@ -1,7 +1,6 @@
 // The table columns and notes that the reports about clients share. Clients choose
 // their names and keys, so invisible characters in them are escaped.
 
-// `h(tag, attributes, ...children)` creates an HTML element.
 import { h } from "./dom.js";
 import { below } from "./range.js";
 import { encoded, escapeBytes } from "./text.js";

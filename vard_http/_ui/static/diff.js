@@ -1,6 +1,5 @@
 // Computes and renders a line diff of two strings, with some lines of context.
 
-// `h(tag, attributes, ...children)` creates an HTML element.
 import { h } from "./dom.js";
 
 const CONTEXT_LINES = 3;

@@ -1,6 +1,5 @@
 // Formats v3 leases. A lease ID is a decimal string, as in the JSON gateway.
 
-// `h(tag, attributes, ...children)` creates an HTML element.
 import { h, setText } from "./dom.js";
 import { duration, integer, remainingSeconds } from "./measure.js";
 

@@ -1,6 +1,5 @@
 // Limits the length of a list. A list that is cut says so, and offers the rest.
 
-// `h(tag, attributes, ...children)` creates an HTML element.
 import { h, setText } from "./dom.js";
 import { integer } from "./measure.js";
 

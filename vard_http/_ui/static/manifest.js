@@ -1,6 +1,5 @@
 // Shows a Kubernetes object as YAML, in place of the value field. The server decodes it.
 
-// `h(tag, attributes, ...children)` creates an HTML element.
 import { h, setText } from "./dom.js";
 import { isRevealed, maskedYaml, reveal } from "./secrets.js";
 

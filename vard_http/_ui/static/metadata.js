@@ -1,6 +1,5 @@
 // Shows the size, the revisions and the remaining lifetime of the key in the editor.
 
-// `h(tag, attributes, ...children)` creates an HTML element.
 import { h, setText } from "./dom.js";
 import { bytes, duration, integer, remainingSeconds } from "./measure.js";
 

@@ -1,6 +1,5 @@
 // The dialog that creates a key or a v2 directory.
 
-// `h(tag, attributes, ...children)` creates an HTML element.
 import { NUMBER, buttons, dialog, h, notice } from "./dom.js";
 import { EscapeOption, NameField } from "./escapes.js";
 import { parseTtl } from "./measure.js";

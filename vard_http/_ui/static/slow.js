@@ -1,7 +1,6 @@
 // Lists slow requests, with the phases in which they spent their time.
 
 import { CLIENT, METHOD, describeRange } from "./clients.js";
-// `h(tag, attributes, ...children)` creates an HTML element.
 import { h, setText } from "./dom.js";
 import { bytes, clock, seconds, shortSeconds } from "./measure.js";
 import { Table, panel } from "./table.js";

@@ -1,7 +1,6 @@
 // The tables of the Traffic, Storage and Locks views. They are updated in
 // place, so that a refresh loses neither the keyboard focus nor a click or a selection.
 
-// `h(tag, attributes, ...children)` creates an HTML element.
 import { h, setText, syncChildren } from "./dom.js";
 
 // A Table shows one row for each record. On a narrow screen, each row becomes a card.

@@ -1,6 +1,5 @@
 // Shows a row of headline numbers.
 
-// `h(tag, attributes, ...children)` creates an HTML element.
 import { h, setText } from "./dom.js";
 
 // Tiles is one row of tiles, in the order in which they were first set.

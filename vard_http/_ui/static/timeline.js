@@ -1,7 +1,6 @@
 // Draws the election timeline. It has one lane per member, and combines the leader
 // changes that all members have recorded.
 
-// `h` creates an HTML element and `s` an SVG element.
 import { h, s, setAttribute } from "./dom.js";
 import { clock, duration } from "./measure.js";
 

@@ -2,7 +2,6 @@
 // Cluster view.
 
 import { CLIENT, METHOD, describeGaps, describePrefix } from "./clients.js";
-// `h(tag, attributes, ...children)` creates an HTML element.
 import { h, setProblem, setText } from "./dom.js";
 import { bytes, duration, rate } from "./measure.js";
 import { Poller } from "./poller.js";

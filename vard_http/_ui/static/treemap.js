@@ -1,6 +1,5 @@
 // Draws a treemap: rectangles whose areas are proportional to their weights.
 
-// `h(tag, attributes, ...children)` creates an HTML element.
 import { h } from "./dom.js";
 
 // A smaller rectangle has no space for text.

@@ -2,7 +2,6 @@
 // against the stored value during an edit.
 
 import { difference, rendered } from "./diff.js";
-// `h(tag, attributes, ...children)` creates an HTML element.
 import { PLAIN, h, setText } from "./dom.js";
 import { EscapeOption } from "./escapes.js";
 import { detectFormat } from "./formats.js";

@@ -1,7 +1,6 @@
 // Lists the watchers of the whole cluster by client and range, with their lag.
 
 import { CLIENT, describeRange } from "./clients.js";
-// `h(tag, attributes, ...children)` creates an HTML element.
 import { h, setText } from "./dom.js";
 import { bytes, integer, plural } from "./measure.js";
 import { Table, panel } from "./table.js";

@@ -1,4 +1,4 @@
-"""Connects `status`, `check` and `top` to the polling code in `monitoring.diagnosis`."""
+"""Connects `status`, `check` and `top` to the polling code in _monitoring/diagnosis/."""
 
 import asyncio
 from collections.abc import Awaitable, Callable

@@ -1,4 +1,4 @@
-"""Requests the reports of `monitoring.reports`, and formats what they have in common."""
+"""Requests the reports of _monitoring/reports/, and formats what they have in common."""
 
 from http import HTTPStatus
 from typing import Any, Final

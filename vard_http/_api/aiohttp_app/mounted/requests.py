@@ -70,7 +70,8 @@ class OpenRequests:
     async def end_all(self, _: web.Application) -> None:
         """Cancels the handlers that do not finish within SHUTDOWN_GRACE_SECONDS."""
         try:
-            await asyncio.wait_for(self._idle.wait(), SHUTDOWN_GRACE_SECONDS)
+            async with asyncio.timeout(SHUTDOWN_GRACE_SECONDS):
+                await self._idle.wait()
         except TimeoutError:
             for task in self._requests:
                 task.cancel()

@@ -176,7 +176,7 @@ class Unary(NamedTuple):
     """Decodes a request with very many fields. Without it, such a request is rejected."""
     on_learner: OnLearner = OnLearner.REJECT
     is_exempt: bool = False
-    """If so, a call takes no place in its client's window (`net.fairness`)."""
+    """If so, a call takes no place in its client's window (_listener/fairness/queues.py)."""
     lane: Lane = WRITE
     """That of a Range or a Txn depends on the request instead."""
 

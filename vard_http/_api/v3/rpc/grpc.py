@@ -27,7 +27,7 @@ from vard_http._statemachine.mvcc.errors import (
 SWEEP_INTERVAL_SECONDS: Final = 0.1
 """Deadlines are checked at this interval, so a call may exceed its deadline by this much.
 
-A bandwidth probe may wait as long for its acknowledgement (`net.http2_output.BANDWIDTH_PROBE`).
+A bandwidth probe may wait as long for its acknowledgement (see _listener/http2_output.py).
 """
 
 KEEPALIVE_CHECK_INTERVAL_SECONDS: Final = 5.0

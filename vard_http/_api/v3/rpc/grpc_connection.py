@@ -1,4 +1,4 @@
-"""Adds gRPC calls to a client's HTTP/2 connection (`net.http2_connection`).
+"""Adds gRPC calls to a client's HTTP/2 connection (_listener/http2_connection.py).
 
 A request is gRPC if its content type says so. Any other is left to the base class.
 """

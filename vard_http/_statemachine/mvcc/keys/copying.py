@@ -5,7 +5,7 @@ A standby *stages* rows before it commits them. While any are staged, nothing el
 
 from bisect import bisect_left
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from itertools import islice
+from itertools import batched
 from operator import attrgetter
 from typing import Final
 
@@ -94,7 +94,7 @@ def commit_staged(revisions: Revisions, revision: int, move_lease: LeaseMove) ->
     """Advances to `revision` in slices, between which readers see the previous state."""
     revisions.is_committing_staged = True
     rows = revisions.rows.summaries(revisions.next_number)
-    while part := list(islice(rows, _COMMIT_SLICE_ROWS)):
+    for part in batched(rows, _COMMIT_SLICE_ROWS, strict=False):
         _index_rows(revisions, part, move_lease)
         yield
     revisions.is_committing_staged = False

@@ -9,7 +9,7 @@ A row is the stored form of one change of one v3 key (rows.py).
 
 from collections.abc import Callable, Generator, Iterator
 from heapq import merge
-from itertools import chain, compress, islice
+from itertools import batched, chain, compress, islice
 from operator import itemgetter
 from typing import Any, Final
 
@@ -135,7 +135,7 @@ class Selection:
         runs = yield from self._scan()
         self.more = 0 < self._limit < sum(map(len, runs))
         ordered = islice(self._merged(runs), self._limit or None)
-        while selected := list(islice(ordered, KEYS_PER_SLICE)):
+        for selected in batched(ordered, KEYS_PER_SLICE, strict=False):
             self.values.extend(selected)
             if len(selected) == KEYS_PER_SLICE:
                 yield Pause.SLICE

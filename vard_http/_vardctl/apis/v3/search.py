@@ -1,7 +1,7 @@
 """Lets the server search v3's keys and name their objects, which saves transfers."""
 
 from collections.abc import Iterable, Iterator
-from itertools import islice
+from itertools import batched
 from typing import Final
 
 from vard_http._monitoring.reports.messages import (
@@ -59,8 +59,7 @@ def _first_page(session: Session, query: SearchQuery) -> SearchReport | None:
 
 def summaries(session: Session, keys: Iterable[bytes]) -> Iterator[tuple[bytes, str]]:
     """Yields each key with a summary of its Kubernetes object, which is empty if it has none."""
-    remaining = iter(keys)
-    while batch := list(islice(remaining, _DESCRIBE_BATCH_KEYS)):
-        report = fetch_report(session, "describe", DescribeQuery(batch), DescribeReport)
+    for batch in batched(keys, _DESCRIBE_BATCH_KEYS, strict=False):
+        report = fetch_report(session, "describe", DescribeQuery(list(batch)), DescribeReport)
         for key, stored in zip(batch, report.objects, strict=True):
             yield key, "" if stored is None else stored.summary
