@@ -19,7 +19,7 @@ from vard_http._util.mistyped import describe_mistyped_path
 from vard_http._util.user_text import NOT_UTF8, password_in
 from vard_http.client import Tls
 
-CommandFunction = Callable[..., None]
+type CommandFunction = Callable[..., None]
 
 REQUEST_TIMEOUT_SECONDS: Final = 60.0
 

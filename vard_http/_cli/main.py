@@ -51,7 +51,7 @@ SUBCOMMANDS: Final = {
 }
 """Says where each click command is defined. It is here so that a member need not import click."""
 
-_Server = Coroutine[Any, Any, signal.Signals | None]
+type _Server = Coroutine[Any, Any, signal.Signals | None]
 
 _FATAL_ERRORS: Final = (
     ConfigError,

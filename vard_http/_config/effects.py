@@ -37,7 +37,7 @@ _CALLER_RESTRICTIONS: Final = {
 
 _MEMBER_SETTINGS: Final = ("backup-dir", "initial-root-password-file", "standby-of")
 
-_Finding = tuple[str, str]
+type _Finding = tuple[str, str]
 """Holds the name of a setting, and the cause and remedy in case it is set."""
 
 

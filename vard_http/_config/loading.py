@@ -39,7 +39,7 @@ from vard_http._util.sizes import MAX_REQUEST_BYTES_CEILING
 
 _DEFAULTS = Config()
 
-RawValues = Mapping[str, RawValue]
+type RawValues = Mapping[str, RawValue]
 
 Flags = dict[str, list[RawValue]]
 """Maps the name of each flag on the command line to its values, in order. The last one wins."""

@@ -18,7 +18,7 @@ from vard_http._statemachine.mvcc.keys.stamps import is_deletion, revision_of, s
 from vard_http._statemachine.protection import Identity
 from vard_http._statemachine.v2 import Store
 
-IsShown = Callable[[bytes, int], bool]
+type IsShown = Callable[[bytes, int], bool]
 """Returns whether the value that a key had at a revision, and has no longer, may be shown."""
 
 _ONLY_ROOT: Final = (

@@ -109,7 +109,7 @@ def read_head(fields: Sequence[Field]) -> Http2Head | None:
     return Http2Head(method, path, pseudo.get(b":authority", b""), regular)
 
 
-ReadHead = Callable[[tuple[Field, ...]], Http2Head | None]
+type ReadHead = Callable[[tuple[Field, ...]], Http2Head | None]
 
 
 class HeadCache(dict[bytes, tuple[Http2Head | None, bytes | None]]):

@@ -73,7 +73,7 @@ class Reservation(Abortable):
         """Does nothing, because there is no connection to close."""
 
 
-UnreadStreams = Callable[[], Iterable[tuple[int, Callable[[], None]]]]
+type UnreadStreams = Callable[[], Iterable[tuple[int, Callable[[], None]]]]
 """Lists the size of each stalled stream of a connection, with a function that resets it."""
 
 

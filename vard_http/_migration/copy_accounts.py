@@ -19,10 +19,10 @@ from vard_http.client.v3 import Refused
 
 MAX_PASSES: Final = 10
 
-Grants = Mapping[tuple[str, str], frozenset[tuple[str, ...]]]
+type Grants = Mapping[tuple[str, str], frozenset[tuple[str, ...]]]
 """Maps ("role", name) to (type, key, range_end) tuples, and ("user", name) to (role,) tuples."""
 
-AuthRequest = tuple[str, dict[str, Any]]
+type AuthRequest = tuple[str, dict[str, Any]]
 """An AuthRequest is the path and the message of a call that changes a user or a role."""
 
 _ADD_USER: Final = "auth/user/add"

@@ -41,7 +41,7 @@ class StepResult(msgspec.Struct, frozen=True):
     modified: int = 0
 
 
-Send = Callable[[Call[Result]], Awaitable[Result]]
+type Send = Callable[[Call[Result]], Awaitable[Result]]
 
 
 async def execute_step(send: Send, step: Step) -> int:

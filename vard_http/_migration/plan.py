@@ -53,7 +53,7 @@ class Plan(msgspec.Struct, frozen=True):
         return (step for phase in self.phases for step in phase)
 
 
-CopyState = dict[bytes, tuple[int | bytes, ...]]
+type CopyState = dict[bytes, tuple[int | bytes, ...]]
 """A CopyState records the nodes that were equal in source and target when last copied or compared.
 
 Each path maps to (modifiedIndex in the source, modifiedIndex in the target). Both are 0 for a

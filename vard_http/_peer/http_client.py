@@ -15,7 +15,7 @@ CONNECT_TIMEOUT_SECONDS: Final = 5.0
 MAX_IDLE_CONNECTIONS: Final = 4
 """This many connections to each member are kept for later requests."""
 
-ConnectReverse = Callable[[str, asyncio.Protocol], Awaitable[bool]]
+type ConnectReverse = Callable[[str, asyncio.Protocol], Awaitable[bool]]
 
 
 class PeerHttpClient(HttpClient):

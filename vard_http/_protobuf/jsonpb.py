@@ -239,7 +239,7 @@ def encoded_to_json(kind: type[Message], data: bytes) -> bytes:
     return (kind is KeyValue and key_value_to_json(data)) or to_json(decode(kind, data))
 
 
-_Convert = Callable[[Any], bytes] | None
+type _Convert = Callable[[Any], bytes] | None
 """This function prepares a value for its template. None means that the value fits as it is."""
 
 

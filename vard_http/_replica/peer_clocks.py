@@ -20,7 +20,7 @@ INTERVAL_SECONDS: Final = 5.0
 _MIN_DOUBT: Final = min(DOUBT_DIGITS)
 _MAX_DOUBT: Final = max(DOUBT_DIGITS)
 
-ReadClock = Callable[[int], Awaitable[int | None]]
+type ReadClock = Callable[[int], Awaitable[int | None]]
 """Returns a member's time in whole seconds since 1970, or None if it does not respond."""
 
 

@@ -30,12 +30,12 @@ MAX_FETCH_BYTES: Final = 1 << 20
 _FETCHED: Final = object()
 """Owns the steps whose rows have arrived. Their clients have taken turns for the fetch."""
 
-ReadRows = Callable[[Sequence[int], Callable[[list[bytes] | None], None]], None]
+type ReadRows = Callable[[Sequence[int], Callable[[list[bytes] | None], None]], None]
 """ReadRows reads the KeyValues of rows in the background. It calls back with None if that fails."""
 
 Step = Callable[[], object]
 
-RunInBackground = Callable[[Callable[[], None], Step], None]
+type RunInBackground = Callable[[Callable[[], None], Step], None]
 """Runs a job in another thread, and then the step in the event loop, even after an error."""
 
 

@@ -64,7 +64,7 @@ JOINING_STATE = raft.HardState(term=1, vote=0, commit=0)
 HISTORY_DISK_DIVISOR = 32
 """The key history may use at most 1/32 of the disk, because a snapshot can hold another copy."""
 
-MayForce = Callable[[Identity, LoggedState], bool]
+type MayForce = Callable[[Identity, LoggedState], bool]
 
 
 def start_replica(

@@ -49,7 +49,7 @@ class NoReply(NamedTuple):
     """Nothing at this URL can vote: its host does not exist, or its member has no data."""
 
 
-Replies = Mapping[str, Reply | NoReply]
+type Replies = Mapping[str, Reply | NoReply]
 """By peer URL."""
 
 

@@ -140,7 +140,7 @@ class HistoryRules(msgspec.Struct, frozen=True):
         )
 
 
-Span = tuple[int, int]
+type Span = tuple[int, int]
 """A span is the first and the last number of a few hundred changes that are read together."""
 
 

@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
 PAGE_SIZE = 4096
 
-Inserts = Sequence[tuple[str, tuple[object, ...]]]
+type Inserts = Sequence[tuple[str, tuple[object, ...]]]
 """Pairs of an INSERT and its parameters."""
 
 

@@ -134,7 +134,7 @@ def journal_path(path: Path) -> Path:
     return path.with_name(path.name + "-journal")
 
 
-ContentCheck = Callable[[Path, bool], None]
+type ContentCheck = Callable[[Path, bool], None]
 """A ContentCheck gets the main file's path, and whether the WAL applies. It must not write."""
 
 

@@ -39,13 +39,13 @@ _LENGTH_OFFSET: Final = len(b"\xa5value\xc5")
 _VERIFY_VALUES: Final = 256
 _VERIFY_BYTES: Final = 1 << 20
 
-NewValue = tuple[int, int, bytes]
+type NewValue = tuple[int, int, bytes]
 """A value that is to be inserted consists of its ID, its CRC-32C and its bytes."""
 
 
 _SAMPLE_BYTES: Final = 16
 
-_Sample = tuple[int, bytes]
+type _Sample = tuple[int, bytes]
 
 _MAX_COMPARED_OFFERS: Final = 64
 """A row is compared with at most this many offered values that have the same sample."""

@@ -4,8 +4,8 @@ from collections.abc import Callable
 
 from vard_http._util import threads
 
-Job = Callable[[], None]
-JobCallback = Callable[[BaseException | None], None]
+type Job = Callable[[], None]
+type JobCallback = Callable[[BaseException | None], None]
 
 
 class Worker:

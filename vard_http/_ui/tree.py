@@ -42,7 +42,7 @@ _SUBTREE_DIVISOR: Final = 2
 _HIDDEN_MARKER: Final = ord("_")
 """A v2 node whose name starts with this byte is hidden."""
 
-_PathAndNode = tuple[bytes, Node | Directory]
+type _PathAndNode = tuple[bytes, Node | Directory]
 
 
 async def tree(service: Service, request: Request) -> Response:

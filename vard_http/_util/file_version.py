@@ -2,7 +2,7 @@
 
 import os
 
-FileVersion = tuple[int, int, int, int] | None
+type FileVersion = tuple[int, int, int, int] | None
 """A FileVersion is a file's inode, size, mtime and ctime, or None if the file is missing."""
 
 

@@ -11,7 +11,7 @@ from contextvars import ContextVar
 from functools import cached_property
 from typing import Any, Final
 
-Sink = Callable[[str, str, str, dict[str, Any]], None]
+type Sink = Callable[[str, str, str, dict[str, Any]], None]
 """A Sink receives the component's name, the level's name, the event and its fields."""
 
 current_sink: Final[ContextVar[Sink | None]] = ContextVar("sink", default=None)

@@ -20,7 +20,7 @@ from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import Final
 
-SocketOption = tuple[int, int, int]
+type SocketOption = tuple[int, int, int]
 """The level, name and value that `socket.setsockopt` takes."""
 
 _PROC_SELF: Final = Path("/proc/self")

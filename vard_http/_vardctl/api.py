@@ -14,7 +14,7 @@ import click
 from vard_http._vardctl.output.console import CommandError, ExitCode, command_error
 from vard_http._vardctl.session import V2, V3, Session
 
-Decorator = Callable[[Callable[..., Any]], Callable[..., Any]]
+type Decorator = Callable[[Callable[..., Any]], Callable[..., Any]]
 
 _CHOICE: Final = "vardctl.api"
 """In click's `meta`, this maps to the API of the flag."""

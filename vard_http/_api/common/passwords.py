@@ -46,7 +46,7 @@ MAX_USER_NAME_BYTES: Final = 256
 VERIFIED_CACHE_ENTRIES: Final = 1 << 16
 REJECTED_CACHE_ENTRIES: Final = 1 << 12
 
-CheckCallback = Callable[[bool], None]
+type CheckCallback = Callable[[bool], None]
 
 log = Logger("auth")
 

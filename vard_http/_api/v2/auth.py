@@ -18,9 +18,9 @@ from vard_http._api.v2.service import V2Service
 from vard_http._replica import ReplicaError
 from vard_http._statemachine.v2 import StoreError, auth_json, auth_model, errors, json_string
 
-_StatusAndBody = tuple[int, bytes]
-_ListHandler = Callable[[V2Service, Request], Awaitable[_StatusAndBody]]
-_ItemHandler = Callable[[V2Service, Request, bytes], Awaitable[_StatusAndBody]]
+type _StatusAndBody = tuple[int, bytes]
+type _ListHandler = Callable[[V2Service, Request], Awaitable[_StatusAndBody]]
+type _ItemHandler = Callable[[V2Service, Request, bytes], Awaitable[_StatusAndBody]]
 
 MAX_BODY_BYTES: Final = 1 << 20
 

@@ -18,7 +18,7 @@ from vard_http._statemachine.v2.auth_store import Accounts
 DecisionCallback = Callable[[Identity | None], None]
 """Receives the client if it is allowed, and otherwise None."""
 
-TokenResolver = Callable[[AuthStore, str], tuple[str, int]]
+type TokenResolver = Callable[[AuthStore, str], tuple[str, int]]
 """Returns the user of a v3 token and the auth revision for which it holds. Raises StatusError."""
 
 _INSUFFICIENT: Final = "Insufficient credentials"

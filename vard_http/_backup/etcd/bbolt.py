@@ -32,7 +32,7 @@ _MAX_DEPTH: Final = 32
 _PAGE_SIZES: Final = tuple(PAGE_BYTES << shift for shift in range(5))
 """The page sizes of the platforms that etcd runs on."""
 
-Pair = tuple[bytes, bytes]
+type Pair = tuple[bytes, bytes]
 
 
 class _Meta(NamedTuple):

@@ -26,7 +26,7 @@ _NO_STREAM: Final = b"\x80\x01\x00"
 """Most Requests end with this field 16, whose tag of two bytes would take the slow decoder."""
 _ATTRIBUTES: Final = re.compile(rb"/0/members/[0-9a-f]{1,16}/attributes")
 
-_Request = pb.ConfChange | pb.EtcdRequest | pb.InternalRequest | None
+type _Request = pb.ConfChange | pb.EtcdRequest | pb.InternalRequest | None
 
 
 def replay_v2(

@@ -17,7 +17,7 @@ SYNC_INTERVAL_BYTES: Final = 16 << 20
 
 _PARTIAL_SUFFIX: Final = ".partial"
 
-SpaceCheck = Callable[[Path, int], None]
+type SpaceCheck = Callable[[Path, int], None]
 """Raises OSError if this many bytes must not be written to the directory."""
 
 

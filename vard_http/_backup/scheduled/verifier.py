@@ -20,7 +20,7 @@ REREAD_SECONDS: Final = 24 * 3600.0
 _MAX_UNLISTED_UPLOADS: Final = 2000
 """A segment that a full backup has overtaken is never listed, so only this many are kept."""
 
-Read = Callable[[Source], object]
+type Read = Callable[[Source], object]
 """Reads one file as a restore would. Raises TransferError and OSError."""
 
 

@@ -15,7 +15,7 @@ from vard_http._monitoring.reports.messages import LargeKey, UsageNode, UsageQue
 MAX_NODES: Final = 20_000
 """A deep report gets fewer children per node than requested, so that it has about this many."""
 
-_Sums = list[int]
+type _Sums = list[int]
 """The keys, live bytes, old revisions, old bytes and history bytes, as in UsageNode.
 
 A list, so that `map` can add two of them: a report does that for every prefix in the store.

@@ -28,10 +28,10 @@ MAX_RESPONSE_BYTES: Final = 1 << 20
 
 _ID_LIMIT: Final = 1 << 64
 
-InitialCluster = Mapping[str, tuple[str, ...]]
+type InitialCluster = Mapping[str, tuple[str, ...]]
 """An InitialCluster maps member names to peer URLs, as --initial-cluster does."""
-Resolve = Callable[[str], str]
-SslContextFactory = Callable[[], ssl.SSLContext]
+type Resolve = Callable[[str], str]
+type SslContextFactory = Callable[[], ssl.SSLContext]
 """An SslContextFactory creates the TLS context for a connection to an https URL."""
 
 

@@ -43,7 +43,7 @@ RETRY_SECONDS: Final = 0.5
 _NOTICE_SECONDS: Final = 3.0
 """Members whose files are deleted at the same time have all noticed it after this long."""
 
-RecoveredCallback = Callable[[Ready | None, float, BaseException | None], None]
+type RecoveredCallback = Callable[[Ready | None, float, BaseException | None], None]
 """A RecoveredCallback receives the retried Ready, the seconds for which the disk was full, and
 None if the write has succeeded or else the fatal error that ended the retries."""
 

@@ -99,8 +99,8 @@ RENEWAL_WAIT_SECONDS: Final = 5.0
 MIN_RENEWAL_LOG_BYTES: Final = 64 << 10
 """A transfer waits that long for a new snapshot, if at least this much log follows the old one."""
 
-Job = Callable[[], object]
-JobCallback = Callable[[object], object]
+type Job = Callable[[], object]
+type JobCallback = Callable[[object], object]
 """A JobCallback receives the result of a job, or the StorageError that the job raised."""
 
 

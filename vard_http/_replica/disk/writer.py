@@ -20,10 +20,10 @@ from vard_http.raft.log import data_bytes
 _MIN_STALL_SECONDS: Final = 0.2
 _STALL_FACTOR: Final = 4
 
-WrittenCallback = Callable[[Ready, BaseException | None], None]
+type WrittenCallback = Callable[[Ready, BaseException | None], None]
 """A WrittenCallback receives a Ready, and None if it is durable or else the error of the write."""
 
-JobDoneCallback = Callable[[BaseException | None], None]
+type JobDoneCallback = Callable[[BaseException | None], None]
 """A JobDoneCallback receives the exception that a job raised, or None."""
 
 

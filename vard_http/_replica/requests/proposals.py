@@ -38,7 +38,7 @@ class Withdrawable(Protocol):
         """Returns a command with only the other writes, or None if there are none."""
 
 
-BatchSource = Callable[[], Iterable[tuple[Any, Callback] | tuple[Any, Callback, Withdrawable]]]
+type BatchSource = Callable[[], Iterable[tuple[Any, Callback] | tuple[Any, Callback, Withdrawable]]]
 """Returns the arguments of `propose` for each command that was batched since the last call."""
 
 

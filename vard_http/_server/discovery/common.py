@@ -11,7 +11,7 @@ DUPLICATE_ID: Final = "discovery: found duplicate id"
 Members = Mapping[str, tuple[str, ...]]
 """Maps each member's name to its peer URLs, as --initial-cluster does."""
 
-Sleep = Callable[[float], Awaitable[object]]
+type Sleep = Callable[[float], Awaitable[object]]
 
 MAX_BACKOFF_DOUBLINGS: Final = 8
 """The delay between retries grows from 2 to 256 seconds. As in etcd, retries never end."""

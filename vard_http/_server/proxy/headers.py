@@ -5,7 +5,7 @@ from typing import Final
 
 from vard_http._listener.responses import header_block
 
-Pairs = Iterable[tuple[bytes, bytes]]
+type Pairs = Iterable[tuple[bytes, bytes]]
 
 HOP_BY_HOP_HEADERS: Final = frozenset(
     b"connection keep-alive proxy-authenticate proxy-authorization te trailers transfer-encoding"

@@ -56,7 +56,7 @@ _CRC_SEED_MASK: Final = 0xFFFFFFFF
 
 _decode: Final = msgspec.msgpack.Decoder(list[Change]).decode
 
-_Column = str | bytes | None
+type _Column = str | bytes | None
 
 
 class _StoredSpan(msgspec.Struct, gc=False):

@@ -18,7 +18,7 @@ from vard_http._storage.sql import connect
 _SCHEMA_PAGE: Final = 1
 _MIGRATIONS: Final = "_sqlite_migrations"
 
-Gaps = dict[str, list[int]]
+type Gaps = dict[str, list[int]]
 """For each table, this has the row IDs after which records may be missing."""
 
 

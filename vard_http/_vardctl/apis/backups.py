@@ -17,7 +17,7 @@ from vard_http._vardctl.output.console import ExitCode, command_error, echo_erro
 if TYPE_CHECKING:
     from vard_http._backup.recovery.opened import OpenedBackup
 
-CommandFunction = Callable[..., None]
+type CommandFunction = Callable[..., None]
 
 
 class Backup(NamedTuple):

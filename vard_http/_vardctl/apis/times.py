@@ -21,7 +21,7 @@ from vard_http.client._error_texts import ErrorText
 from vard_http.client._member_version import require_field
 from vard_http.client.requests import Call
 
-Send = Callable[[Call[dict[str, Any]]], dict[str, Any]]
+type Send = Callable[[Call[dict[str, Any]]], dict[str, Any]]
 
 
 def read_past_at(

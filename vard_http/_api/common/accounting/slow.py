@@ -26,7 +26,7 @@ _SLOWER_FACTOR: Final = 1.25
 MAX_LOG_BURST_LINES: Final = 10
 """After a burst of this many lines, one line is logged per second."""
 
-BusyTime = Callable[[float, float], float]
+type BusyTime = Callable[[float, float], float]
 """Returns how many seconds between two monotonic times were spent on some activity."""
 
 

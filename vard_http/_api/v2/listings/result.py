@@ -216,7 +216,7 @@ class ListingResult:
         respond(self, reader)
 
 
-ListingKey = tuple[bytes, bool, bool]
+type ListingKey = tuple[bytes, bool, bool]
 
 
 def key_of(listing: Listing) -> ListingKey:

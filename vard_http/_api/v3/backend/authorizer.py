@@ -19,7 +19,7 @@ from vard_http._statemachine.mvcc.auth.auth_store import PUBLIC_REQUESTS
 from vard_http._statemachine.mvcc.errors import UNKNOWN, StatusError
 from vard_http._statemachine.protection import Identity, v3_login
 
-RejectionCallback = Callable[[StatusError | None], None]
+type RejectionCallback = Callable[[StatusError | None], None]
 """The callback receives the reason for a rejection, or None if the request is allowed."""
 
 

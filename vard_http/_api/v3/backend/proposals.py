@@ -109,7 +109,7 @@ class _SingleWrite(msgspec.Struct):
         """Returns None, because no write remains."""
 
 
-_BatchProposal = tuple[
+type _BatchProposal = tuple[
     ApplierCommand, OutcomeCallback[Sequence[batches.WriteOutcome]], _PendingBatch
 ]
 

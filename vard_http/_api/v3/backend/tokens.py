@@ -34,7 +34,7 @@ _JWT_OPTIONS: Final = frozenset(("sign-method", "priv-key", "pub-key", "ttl"))
 _JWT_HASH_BITS: Final = ("256", "384", "512")
 _VERIFY_ONLY: Final = Status(UNKNOWN, "auth: token signing attempted with verify-only key")
 
-Caller = tuple[str, int]
+type Caller = tuple[str, int]
 """A Caller has a user name, and the auth revision at which the user was authenticated."""
 
 

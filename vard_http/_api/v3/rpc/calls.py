@@ -190,7 +190,7 @@ class Streaming(NamedTuple):
 
 Method = Unary | Streaming
 
-Methods = Mapping[bytes, Method]
+type Methods = Mapping[bytes, Method]
 """Maps gRPC paths, such as b"/etcdserverpb.KV/Range", to methods."""
 
 

@@ -41,7 +41,7 @@ class _Gap(NamedTuple):
     separator: bytes = b""
 
 
-_Layout = list[bytes | _Gap]
+type _Layout = list[bytes | _Gap]
 
 
 def lay_out_in_slices(message: Message) -> Generator[Pause, None, tuple[_Layout, int]]:

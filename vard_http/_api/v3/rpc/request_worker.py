@@ -13,8 +13,8 @@ from vard_http._api.v3.rpc.calls import Call, status_of
 from vard_http._protobuf.protobuf import Message
 from vard_http._statemachine.mvcc.errors import Status
 
-_Work = Callable[[], Message]
-_Handler = Callable[[Call, Any], None]
+type _Work = Callable[[], Message]
+type _Handler = Callable[[Call, Any], None]
 
 
 class RequestWorker:

@@ -26,7 +26,7 @@ from vard_http._statemachine.mvcc.lease.leases import Leases
 ROOT: Final = "root"
 """Names both the user that must exist and the role that may do everything."""
 
-LoginListener = Callable[[str, str], None]
+type LoginListener = Callable[[str, str], None]
 """A login listener receives the user name and the token of every applied login."""
 
 PUBLIC_REQUESTS: Final = (pb.Session, pb.AuthStatusRequest)

@@ -36,7 +36,7 @@ _KV_REQUESTS: Final = (
     messages.TxnRequest,
 )
 
-Bound = tuple[int, bytes]
+type Bound = tuple[int, bytes]
 """The bound of a range is (0, key), or _END_OF_KEYSPACE, which sorts after every key."""
 
 _END_OF_KEYSPACE: Final = (1, b"")

@@ -28,7 +28,7 @@ from vard_http._statemachine.mvcc.keys.stamps import (
 _COMMIT_SLICE_ROWS: Final = 2000
 _DISCARD_SLICE_ROWS: Final = 256
 
-LeaseMove = Callable[[bytes, int, int], None]
+type LeaseMove = Callable[[bytes, int, int], None]
 """Receives a key, the lease that it had, and the one that it has."""
 
 

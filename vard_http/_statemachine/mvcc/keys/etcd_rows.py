@@ -32,7 +32,7 @@ _TOMBSTONE: Final = b"t"
 _REVISION_FORMAT: Final = struct.Struct(">QcQ")
 """etcd's bucket key is the main revision, an underscore, and the sub-revision."""
 
-Pair = tuple[bytes, bytes]
+type Pair = tuple[bytes, bytes]
 
 
 def revision_key(revision: int, position: int = 0) -> bytes:

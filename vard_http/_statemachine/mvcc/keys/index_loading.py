@@ -34,7 +34,7 @@ _key_of: Final = attrgetter("key")
 _created_of: Final = attrgetter("created")
 
 
-IndexEntry = tuple[int, int, int, bytes, int, int, int]
+type IndexEntry = tuple[int, int, int, bytes, int, int, int]
 """A row's number, revision, size, key, create revision (0 for a deletion), version and lease."""
 
 

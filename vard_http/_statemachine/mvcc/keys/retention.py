@@ -58,4 +58,4 @@ class PeriodicRetention:
         return sampled_revision
 
 
-Retention = RevisionRetention | PeriodicRetention
+type Retention = RevisionRetention | PeriodicRetention

@@ -137,7 +137,7 @@ class Segment(msgspec.Struct, array_like=True, gc=False):
         return type(self)(*(list(compress(column, is_kept)) for column in columns))
 
 
-MetadataValue = bytes | Callable[[], bytes] | None
+type MetadataValue = bytes | Callable[[], bytes] | None
 """A value, a function that computes it when it is written, or None to delete it."""
 
 

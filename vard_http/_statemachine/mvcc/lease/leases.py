@@ -75,7 +75,7 @@ class Lease(msgspec.Struct, gc=False):
         return next((key for key in self.keys if not ranges.covers(key, b"")), None)
 
 
-LeaseListener = Callable[[Lease], None]
+type LeaseListener = Callable[[Lease], None]
 
 
 def _ignore(_: Lease) -> None:

@@ -54,7 +54,7 @@ class TooCostly:
 
 TOO_COSTLY: Final = TooCostly()
 
-WriteOutcome = commands.Outcome | TooCostly
+type WriteOutcome = commands.Outcome | TooCostly
 
 
 class Write(msgspec.Struct, array_like=True, gc=False):

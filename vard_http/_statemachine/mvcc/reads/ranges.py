@@ -40,10 +40,10 @@ _STAMP_BYTES: Final = 16
 _EXAMINED_KEY_BYTES: Final = 128
 """A key that was filtered, sorted or stripped costs this much memory, plus its encoding."""
 
-_Described = tuple[int, int, int, bytes, int]
+type _Described = tuple[int, int, int, bytes, int]
 """Holds a key's create revision, mod revision, version, value and lease."""
 
-_SortKey = Callable[[_Described], Any]
+type _SortKey = Callable[[_Described], Any]
 
 _SORT_KEYS: Final[dict[int, _SortKey]] = {
     pb.SortTarget.CREATE: itemgetter(0),
@@ -54,7 +54,7 @@ _SORT_KEYS: Final[dict[int, _SortKey]] = {
 
 _SORT_ORDERS: Final = frozenset(map(int, pb.SortOrder))
 
-_Run = list[Any]
+type _Run = list[Any]
 """A run is the sorted result of one slice.
 
 It has a stamp for each key, or with `keys_only` an encoded KeyValue. If the order is not that of

@@ -26,7 +26,7 @@ MIN_SHORT_RANGES: Final = 8
 _RANGE_TAG: Final = tag_of(pb.ResponseOp, "response_range")
 _KVS_TAG: Final = tag_of(pb.RangeResponse, "kvs")
 
-_Operation = tuple[bytes, list[int], bytes]
+type _Operation = tuple[bytes, list[int], bytes]
 """A ResponseOp as the bytes before its KeyValues, their stamps, and the bytes after them."""
 
 

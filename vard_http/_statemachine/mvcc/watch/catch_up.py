@@ -72,10 +72,10 @@ A write ends the series sooner, or a replay could fall behind faster than it rea
 
 _MAX_CURRENT_LAG_REVISIONS: Final = 10_000
 
-_Ready = dict[WatcherGroup, list[RangeWatcher]]
+type _Ready = dict[WatcherGroup, list[RangeWatcher]]
 """Has the first unsynced watchers of each group whose clients are ready for events."""
 
-_Responses = list[tuple[int, list[bytes]]]
+type _Responses = list[tuple[int, list[bytes]]]
 """Has the revision for the header and the encoded events of each response."""
 
 _revision_of: Final = attrgetter("revision")
