@@ -110,7 +110,7 @@ def test_a_small_write_passes_those_that_wait_for_the_snapshot(seed, monkeypatch
         end = now() + 25
         while (started := now()) < end:
             await put(world, rng.choice(world.hosts), rng.choice(["v2", "v3"]), "lock", "mine")
-            assert now() - started < 15 * sync_seconds  # Two members may each be in a slice.
+            assert now() - started < 10 * sync_seconds
             was_full |= leader.replica.leadership.is_log_full
         assert was_full
         for task in floods:
