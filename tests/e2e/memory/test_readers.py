@@ -9,22 +9,26 @@ import itertools
 import json
 import math
 import random
+import shutil
 import socket
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from typing import NamedTuple
 
 import h2.connection
 import h2.settings
+import hpack
 import pytest
+from hyperframe.frame import Frame, HeadersFrame
 
 from tests.harness.clients import v2, v3
 from tests.harness.clients.http1 import MalformedResponse
 from tests.harness.clients.wire import ConnectionEnded, request_bytes
 from tests.harness.servers.cgroups import cluster_in_cgroups
 from tests.harness.servers.process_stats import memory_bytes
+from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.waiting import wait_until
 from vard_http._protobuf import messages as pb
 from vard_http._protobuf.administration import SnapshotRequest
@@ -34,6 +38,7 @@ pytestmark = pytest.mark.timeout(1800)
 
 LARGE_WINDOW = 1 << 30
 SLOW_BYTES_PER_SECOND = 250_000
+WRITING_BYTES = 1 << 20
 OVERLOAD = (OSError, ConnectionEnded, MalformedResponse, json.JSONDecodeError)
 MISTAKES = {b"HTTP/1.1 %d" % status for status in (400, 403, 405)}
 PACES = ("fast", "slow", "stopped")
@@ -113,7 +118,7 @@ class Case(NamedTuple):
     keys: int = 800
     """Each API has this many keys."""
     value_bytes: int = 40_000
-    rounds: int = 4
+    rounds: int = 3
     """In each, a further part of the groups arrives, and up to 1,000 keys are overwritten."""
     stay_seconds: float = 5
     """The readers stay this long after the last round, which is enough to count as stalled."""
@@ -128,7 +133,7 @@ def draw(seed):
     names = [list(READS)[seed % len(READS)], *rng.sample(list(READS), 2)]
     groups = [ReaderGroup(names[0], pace, rng.choice([4, 32])) for pace in PACES]
     groups += [ReaderGroup(name, rng.choice(PACES), rng.choice([4, 32, 100])) for name in names[1:]]
-    keys, value_bytes = rng.choice([(800, 40_000), (800, 40_000), (40_000, 20), (40, 700_000)])
+    keys, value_bytes = rng.choice([(800, 40_000), (800, 40_000), (45_000, 20), (40, 700_000)])
     return Case(tuple(groups), keys, value_bytes)
 
 
@@ -142,13 +147,14 @@ def position_of(server):
     return Position(v2.etcd_index(server), int(header["revision"]))
 
 
-def write(server, case, numbers):
+def write(server, case, numbers, *, in_v3=True):
     """Writes the keys that are read. A large write may be rejected for a while, and is repeated."""
     value = random.randbytes(case.value_bytes // 2).hex()
 
     def put_v2(batch):
         with server.connect() as connection:
-            return all(v2.put(connection, f"d/{number}", value).status < 300 for number in batch)
+            keys = (f"d/{number}?noValueOnSuccess=true" for number in batch)
+            return all(v2.put(connection, key, value).status < 300 for key in keys)
 
     def put_v3(batch):
         keys = [v3.to_base64(f"/d/{number}") for number in batch]
@@ -164,10 +170,55 @@ def write(server, case, numbers):
         for put in puts:
             wait_until(lambda put=put: succeeds(put, batch), "a write", timeout=300)
 
-    puts = [put_v2] if case.reads_only("v2-", "ui-") else [put_v2, put_v3]
+    puts = [put_v2, put_v3] if in_v3 else [put_v2]
     batch_size = min(100, 1 + 100_000 // len(value))
-    with ThreadPoolExecutor(4) as pool:
+    # Each write waits for a sync and for the readers' turns, so few clients would take very long.
+    with ThreadPoolExecutor(min(64, 4 + WRITING_BYTES // len(value))) as pool:
         list(pool.map(write_batch, itertools.batched(numbers, batch_size, strict=False)))
+
+
+@pytest.fixture(scope="module")
+def start_member():
+    """Returns a function that starts a member with a case's keys, which are written only once."""
+    members = {}
+
+    @contextmanager
+    def start(case):
+        shape = case.keys, case.value_bytes
+        if shape not in members:
+            (server,) = stack.enter_context(cluster_in_cgroups(1, [])).servers
+            write(server, case, range(case.keys))
+            server.terminate()
+            shutil.copytree(server.directory / "data", server.directory / "filled")
+            members[shape] = server
+        server = members[shape]
+        shutil.rmtree(server.directory / "data")
+        shutil.copytree(server.directory / "filled", server.directory / "data")
+        (server.directory / "log").unlink()
+        server.start()
+        try:
+            yield server
+        finally:
+            if server.alive:
+                server.kill()
+
+    with ExitStack() as stack:
+        yield start
+
+
+def status_of(server, request):
+    """Returns the status of a response in either protocol. A gRPC error counts as 500."""
+    with socket.create_connection(("127.0.0.1", server.port), TIMEOUT_SECONDS) as connection:
+        connection.sendall(request)
+        with connection.makefile("rb") as response:
+            if not request.startswith(b"PRI "):
+                return int(response.readline().split()[1])
+            while True:
+                frame, length = Frame.parse_frame_header(memoryview(response.read(9)))
+                payload = response.read(length)
+                if isinstance(frame, HeadersFrame):
+                    fields = dict(hpack.Decoder().decode(payload))
+                    return 500 if "grpc-status" in fields else int(fields[":status"])
 
 
 async def read(port, request, pace, first_lines):
@@ -253,10 +304,9 @@ MANY_LISTINGS = Case(tuple(ReaderGroup("v2-listing", pace, 48) for pace in PACES
         *(pytest.param(draw(seed), id=f"{seed}-{name}") for seed, name in enumerate(READS)),
     ],
 )
-def test_no_member_is_killed_and_a_modest_client_is_served(case):
-    with cluster_in_cgroups(1, []) as cluster:
-        (server,) = cluster.servers
-        write(server, case, range(case.keys))
+def test_no_member_is_killed_and_a_modest_client_is_served(case, start_member):
+    with start_member(case) as server:
+        in_v3 = not case.reads_only("v2-", "ui-")
         first_lines = {group.read: set() for group in case.groups}
         past = position_of(server)
         with modest_client(server), loop_in_thread() as start:
@@ -265,12 +315,17 @@ def test_no_member_is_killed_and_a_modest_client_is_served(case):
                     for _ in range(clients // case.rounds):
                         start(read(server.port, READS[name](past), pace, first_lines[name]))
                 past = position_of(server)
-                write(server, case, range(min(case.keys, 1000)))
+                write(server, case, range(min(case.keys, 1000)), in_v3=in_v3)
             time.sleep(case.stay_seconds)
         print(case, first_lines, "peak in MiB:", memory_bytes(server, "VmHWM") >> 20)
         assert server.alive
         assert "Traceback" not in server.log()
         for name, lines in first_lines.items():
             assert not lines & MISTAKES, f"{name} is no valid request"
+        now = position_of(server)
+        write(server, case, [0])
+        for name in first_lines:
+            served = (200, 413) if name == "ui-subtree" else (200,)  # It refuses a large subtree.
+            assert status_of(server, READS[name](now)) in served, f"{name} after the readers left"
         wait_until(lambda: v2.watcher_count(server) == 0, "the watches have ended")
         assert len(json.loads(v2.get(server, "/v2/keys/d").body)["node"]["nodes"]) == case.keys
