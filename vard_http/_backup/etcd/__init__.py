@@ -2,7 +2,8 @@
 
 directory.py combines the v2 snapshot (snapshot.py), the v3 database (database.py, bbolt.py) and the
 write-ahead log (wal.py, log.py). requests.py replays that log, from where resumption.py says.
-snapshot_file.py reads what `etcdctl snapshot save` writes.
+losses.py finds what the database has lost. snapshot_file.py reads what `etcdctl snapshot save`
+writes.
 
 Start with directory.py.
 """

@@ -48,7 +48,7 @@ _RELEASES_WITH_CHANGES: Final = (
     *_CHARGES_NESTED_PUTS,
 )
 
-_DATA_WRITES: Final = (
+DATA_WRITES: Final = (
     pb.PutRequest,
     pb.DeleteRangeRequest,
     pb.TxnRequest,
@@ -123,7 +123,7 @@ class ApplyRules:
 
     def accepts(self, header: Header, request: Message) -> bool:
         """Returns whether the request reaches the store, where it may still fail."""
-        if pb.AlarmType.CORRUPT in self._enforced and isinstance(request, _DATA_WRITES):
+        if pb.AlarmType.CORRUPT in self._enforced and isinstance(request, DATA_WRITES):
             return False
         if pb.AlarmType.NOSPACE in self._enforced and self._needs_space(request):
             return False

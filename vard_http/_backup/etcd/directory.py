@@ -12,7 +12,7 @@ from typing import Final
 
 from vard_http._backup.archive import Content
 from vard_http._backup.errors import TransferError
-from vard_http._backup.etcd.apply_rules import Release, possible_releases
+from vard_http._backup.etcd.apply_rules import ApplyRules, Release, possible_releases
 from vard_http._backup.etcd.database import (
     Flaws,
     alarm_notes,
@@ -23,21 +23,20 @@ from vard_http._backup.etcd.database import (
 )
 from vard_http._backup.etcd.files import EtcdFiles
 from vard_http._backup.etcd.log import NOT_EMPTY, Topic
+from vard_http._backup.etcd.losses import is_migrated, lacks_last_put
 from vard_http._backup.etcd.membership import Membership
-from vard_http._backup.etcd.messages import EtcdEntry, InternalRequest, Position
-from vard_http._backup.etcd.requests import decode_entry, replay_v2, replay_v3
+from vard_http._backup.etcd.messages import EtcdEntry, Position
+from vard_http._backup.etcd.requests import replay_v2, replay_v3
 from vard_http._backup.etcd.resumption import find_resumption
 from vard_http._backup.etcd.snapshot import restore_members, restore_snapshot
 from vard_http._backup.etcd.v2_bucket import is_v2_withheld, restore_v2
 from vard_http._backup.etcd.v3_replay import V3Replay
 from vard_http._backup.etcd.wal import files_from, read_wal
 from vard_http._config.identity import format_id
-from vard_http._protobuf.messages import AlarmType, PutRequest
-from vard_http._protobuf.protobuf import Message
+from vard_http._protobuf.messages import AlarmType
 from vard_http._statemachine import ServerMachine
 from vard_http._statemachine.members import read_cluster
 from vard_http._statemachine.mvcc.log.apply import V3Applier
-from vard_http._statemachine.mvcc.store import MvccStore
 from vard_http._statemachine.protocol import Cluster
 from vard_http._statemachine.v2 import Store
 from vard_http._util.formatting import pluralize, summarize_paths
@@ -210,16 +209,16 @@ class EtcdDirectory:
         flaws = Flaws(0, {})
         if self._stored.transaction is not None:
             flaws = read_database(self._database, applier, with_index=bool(later))
-        if self._lacks_last_put(applier.store):
-            notes += self._risk("its database lacks a put that its log has", allow_loss)
         releases = [release] if release else possible_releases(version)
+        rules = [ApplyRules(each, applier.store) for each in releases]
+        if lacks_last_put(self.log, self._resumption.index, self._stored, rules):
+            notes += self._risk("its database lacks a put that its log has", allow_loss)
         v3 = V3Replay(applier.store, releases, self.member_id)
         if self._resumption.last_switch is not None:
             v3.switch_alarm(self._resumption.last_switch)
         replay_v3(v3, self.log.read(later))
         notes += v3.notes()
-        if (revision := flaws.missing_revision) and not self._may_be_migrated(revision, machine):
-            notes += self._risk(f"its database lacks revision {revision}", allow_loss)
+        notes += self._risk(self._describe_gap(flaws.missing_revision, machine.store), allow_loss)
         if keys := summarize_paths(sorted(flaws.orphans)):
             notes += self._risk(f"its database lacks the leases of {keys}", allow_loss)
         # Only etcd 2.x has no database.
@@ -245,40 +244,14 @@ class EtcdDirectory:
         membership = Membership(store, (), self._stored)
         replay_v2(store, membership, self._read(*_V2_TOPICS), self._read(Topic.SYNC))
 
-    def _lacks_last_put(self, store: MvccStore) -> bool:
-        """Returns whether the database ends before the last put that it claims to have.
-
-        If a disk has lost the write of a page, an older page may take its place in a valid tree.
-        That leaves no gap if it holds the last revisions. Only a put that etcd cannot have rejected
-        shows this, because the outcome of any other request depends on the earlier state.
-        """
-        change = self._stored.last_change
-        if change is None or store.auth.enabled or store.alarms.raised:
-            return False
-        put = _as_plain_put(next(self._stored_writes(self._start.index), None))
-        return put is not None and (put.key, put.value) != (change.key, change.value)
-
-    def _may_be_migrated(self, revision: int, machine: ServerMachine) -> bool:
-        """Returns whether `etcdctl migrate` may have left out this revision.
-
-        It uses v2's indexes as revisions, and all of those precede the v3 writes in the log.
-        """
-        if revision > machine.store.index:
-            return False
-        stored = self._stored
-        if stored.has_had_accounts or stored.alarms or any(self.log.indexes([Topic.ALARM])):
-            return True  # etcd may have rejected any put.
-        puts = sum(_as_plain_put(write) is not None for write in self._stored_writes())
-        return puts <= stored.revision - revision
-
-    def _stored_writes(self, after: int = 0) -> Iterator[Message]:
-        """Yields the v3 writes in the log that the database claims to have, the last one first."""
-        indexes = [
-            each for each in self.log.indexes(_V3_TOPICS, after) if each <= self._stored.index
-        ]
-        for request in map(decode_entry, self.log.read(reversed(indexes))):
-            if isinstance(request, InternalRequest) and (write := request.write()) is not None:
-                yield write
+    def _describe_gap(self, revision: int, v2: Store) -> str:
+        """Returns the doubt about a `Flaws.missing_revision`, if there is one."""
+        if not revision or is_migrated(self._database, v2, self.compacted, revision + 1):
+            return ""
+        return (
+            f"its database lacks revision {revision} (if `etcdctl migrate` has left that gap, let"
+            " etcd compact to its current revision)"
+        )
 
     @property
     def seed(self) -> str:
@@ -311,10 +284,3 @@ class EtcdDirectory:
                 f"at the end of the log, {entries} kept although not known to be committed"
             )
         return notes
-
-
-def _as_plain_put(write: Message | None) -> PutRequest | None:
-    """Returns a put that only an alarm or a missing permission could have failed, or else None."""
-    if not isinstance(write, PutRequest) or write.lease or write.ignore_value or write.ignore_lease:
-        return None
-    return write
