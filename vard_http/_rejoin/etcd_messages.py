@@ -1,10 +1,10 @@
 """Says why a member does not start on etcd's data, and what to do."""
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from typing import Final
 
 from vard_http._rejoin.report import EtcdLog, NoReport, Report, Reports
-from vard_http._rejoin.start.etcd_choice import Dispute, covers_all_quorums
+from vard_http._rejoin.start.etcd_choice import Choice, Dispute, covers_all_quorums, is_incomparable
 from vard_http._rejoin.start.facts import EtcdData
 from vard_http._rejoin.start.from_etcd import choice_of, etcd_logs, latest_log
 from vard_http._rejoin.start.outcomes import Cause, Reason
@@ -35,8 +35,7 @@ def explain(reason: Reason, local: EtcdData, reports: Reports) -> str:
                 f" which etcd served last, {_OFFLINE_IMPORT} with only its directories"
             )
         case Cause.ETCD_LOGS_IN_DOUBT:
-            unusable = (log for log in choice.logs if not log.is_usable)
-            doubts = "; ".join(f"{log.name}: {_doubt(log)}" for log in unusable)
+            doubts = "; ".join(_doubts(choice))
             return (
                 f"etcd's files may lack acknowledged writes ({doubts}). Let etcd serve again, and"
                 " stop it with SIGTERM. If that does not help, the files are damaged; take the risk"
@@ -113,8 +112,26 @@ def _drop_etcd(directory: str) -> str:
     return f"move {shell_word(directory)}/member away"
 
 
-def _doubt(log: EtcdLog) -> str:
-    return log.doubt or "its own log does not list it"
+def describe_lack_of_logs(choice: Choice) -> str:
+    """Says why the directories are too few to tell that the latest has all committed entries."""
+    voters = len(choice.latest.voters)
+    rule = (
+        f"etcd has {voters} voting members, and it takes the intact logs of {(voters + 1) // 2} to"
+        " tell which has them all"
+    )
+    return "; ".join((rule, *_doubts(choice)))
+
+
+def _doubts(choice: Choice) -> Iterator[str]:
+    """Yields why each log that does not count is left out."""
+    for log in choice.logs:
+        if not log.is_usable:
+            yield f"{log.name}: {log.doubt or 'its own log does not list it'}"
+        elif is_incomparable(log, choice.latest):
+            yield (
+                f"{log.name}: its log ends before that of {choice.latest.name} begins, so it may"
+                " have been restored or forced since"
+            )
 
 
 def _describe(report: Report | NoReport) -> str:

@@ -60,8 +60,8 @@ class ListedMember(msgspec.Struct, frozen=True):
 class Comparison(msgspec.Struct, frozen=True):
     """Holds what the owner of one directory of etcd has found out, given another's EtcdLog."""
 
-    has_committed_entries: bool
-    """Its log contains the other's committed entries."""
+    has_committed_entries: bool | None
+    """Its log contains the other's committed entries. None means that it begins after them."""
     keys: str
     """A digest of its v3 keys at the revisions that both databases have, or "" without any."""
 

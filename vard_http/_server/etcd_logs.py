@@ -7,7 +7,7 @@ from msgspec.structs import replace
 from vard_http._backup.errors import TransferError
 from vard_http._backup.etcd.directory import EtcdDirectory
 from vard_http._config.identity import format_id
-from vard_http._rejoin.etcd_messages import describe_dispute
+from vard_http._rejoin.etcd_messages import describe_dispute, describe_lack_of_logs
 from vard_http._rejoin.reading import list_member
 from vard_http._rejoin.report import Comparison, EntryDigest, EtcdLog
 from vard_http._rejoin.start.etcd_choice import choose
@@ -32,12 +32,13 @@ class DirectoryComparer:
         self.log = replace(self.log, comparisons={**self.log.comparisons, **comparisons})
         return self.log
 
-    def _has_committed_entries(self, other: EtcdLog) -> bool:
-        """An entry that this log has compacted away counts as equal."""
+    def _has_committed_entries(self, other: EtcdLog) -> bool | None:
         term, index = other.committed
         log = self._etcd.log
         if self._etcd.last.index < index or self._etcd.last.term < term:
             return False
+        if index < log.first - 1:
+            return None
         request = other.last_request
         has_request = request is None or log.checksum_at(request.index) in (None, request.checksum)
         return has_request and log.term_at(index) in (None, term)
@@ -111,11 +112,7 @@ def choose_directory(
     # The import itself reports a doubt of the chosen directory. A copy has no peers to compare.
     if choice.is_certain or chosen.doubt or latest.is_copy:
         return chosen, notes
-    voters = len(latest.voters)
-    doubt = latest.doubt or (
-        f"etcd has {voters} voting members, and it takes the intact logs of {(voters + 1) // 2} to"
-        " tell which has them all"
-    )
+    doubt = latest.doubt or describe_lack_of_logs(choice)
     risk = f"{latest.name} may lack acknowledged writes: {doubt}"
     if not allow_loss:
         raise TransferError(

@@ -23,6 +23,7 @@ from tests.harness.servers.cluster import running_cluster
 from tests.harness.servers.membership import NO_RECONFIG_CHECK
 from tests.harness.servers.processes import Endpoint, Server
 from tests.harness.servers.repairs import force, wait_for_log
+from tests.harness.servers.stable_clusters import STABLE_LEADER
 from tests.harness.servers.transfers import data_dirs, run
 
 pytestmark = pytest.mark.etcd
@@ -179,6 +180,16 @@ def assert_named(old, current, rng):
     assert_imported(current, served)
 
 
+def restore(server, cluster, saved):
+    shutil.rmtree(data_of(server))
+    etcdctl(
+        *("snapshot", "restore", saved, f"--data-dir={data_of(server)}"),
+        f"--name={server.endpoint.name}",
+        f"--initial-cluster={cluster.initial_cluster}",
+        f"--initial-advertise-peer-urls={server.endpoint.peer_url}",
+    )
+
+
 def nothing(cluster, life, rng):
     assert_replaced(cluster.servers, rng)
 
@@ -193,13 +204,7 @@ def restore_that_misses_a_member(cluster, life, rng):
     for server in cluster.servers:
         server.kill()
     for server in restored:
-        shutil.rmtree(data_of(server))
-        etcdctl(
-            *("snapshot", "restore", saved, f"--data-dir={data_of(server)}"),
-            f"--name={server.endpoint.name}",
-            f"--initial-cluster={cluster.initial_cluster}",
-            f"--initial-advertise-peer-urls={server.endpoint.peer_url}",
-        )
+        restore(server, cluster, saved)
         server.spawn()
     life.server = restored[0]
     v2.write_with_retry(life.server, "restored")
@@ -278,3 +283,19 @@ def test_what_etcd_served_last_is_served_or_the_directory_that_disagrees_is_name
         life = Life(cluster.servers[0], rng, cleanup)
         life.live()
         FATES[seed % len(FATES)](cluster, life, rng)
+
+
+def test_two_directories_without_a_common_entry_are_not_taken_for_one_history(tmp_path):
+    with running_cluster("etcd", 3, [STABLE_LEADER, "--snapshot-count=20"]) as cluster:
+        old, restored, _ = cluster.servers
+        saved = tmp_path / "saved.db"
+        etcdctl("--endpoints", old.endpoint.client_url, "snapshot", "save", saved)
+        for _ in range(70):  # These fill the first file of the log.
+            v3.put(old, "large", "v" * 1_000_000)
+        for number in range(40):
+            v2.write(old, "small", str(number))
+        for server in cluster.servers:
+            server.terminate()
+        restore(restored, cluster, saved)
+        both = ("import", *data_dirs([old, restored]), "--into", tmp_path / "new")
+        assert "may have been restored or forced since" in run(*both, status=1)

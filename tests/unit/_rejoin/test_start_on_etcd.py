@@ -125,6 +125,14 @@ def test_most_voters_must_have_the_entries_that_the_latest_has_committed(lacking
     assert importers_of(logs) == importers
 
 
+@pytest.mark.parametrize(("doubt", "importers"), [("", {"c"}), ("torn", set())])
+def test_a_log_that_ends_before_the_latest_begins_confirms_nothing(doubt, importers):
+    logs = [log_of("a", last_entry=(1, 3)), log_of("b", doubt=doubt), log_of("c")]
+    logs[0].comparisons["c"] = Comparison(False, "")
+    logs[2].comparisons["a"] = Comparison(None, "")
+    assert importers_of(logs) == importers
+
+
 def test_a_member_that_etcd_has_marked_as_corrupt_needs_a_confirmation():
     marked = log_of("c", is_marked_corrupt=True)
     assert decide(marked, {}, force_new_cluster=True) == Exit(Cause.ETCD_LOGS_IN_DOUBT)

@@ -30,7 +30,7 @@ class Choice(NamedTuple):
     logs: Sequence[EtcdLog]
     """All that were compared. One whose keys may be damaged has a doubt here."""
     is_certain: bool
-    """No member whose log is missing or in doubt can have had a later committed entry."""
+    """No member whose log is missing, in doubt or incomparable can have had a later entry."""
     dispute: Dispute | None
 
 
@@ -56,8 +56,20 @@ def latest_of(logs: Iterable[EtcdLog]) -> EtcdLog:
 
 def covers_all_quorums(latest: EtcdLog, logs: Iterable[EtcdLog]) -> bool:
     """Returns whether each committed entry is in one of the usable `logs`, and so in `latest`."""
-    usable = latest.voters.intersection(log.member_id for log in logs if log.is_usable)
+    related = (log for log in logs if log.is_usable and not is_incomparable(log, latest))
+    usable = latest.voters.intersection(log.member_id for log in related)
     return bool(usable) and 2 * len(usable) >= len(latest.voters)
+
+
+def is_incomparable(log: EtcdLog, latest: EtcdLog) -> bool:
+    """Returns whether `log` ends before `latest` begins, and so may be of another history.
+
+    A member that was down for long looks just like one that was restored or forced since.
+    """
+    ours, theirs = latest.comparisons.get(log.fingerprint), log.comparisons.get(latest.fingerprint)
+    if ours is None or theirs is None:
+        return False
+    return ours.has_committed_entries is None and not theirs.has_committed_entries
 
 
 def has_compared(log: EtcdLog, logs: Iterable[EtcdLog]) -> bool:
@@ -70,7 +82,7 @@ def _others(log: EtcdLog, logs: Iterable[EtcdLog]) -> list[EtcdLog]:
 
 
 def _has_committed_entries(log: EtcdLog, other: EtcdLog) -> bool:
-    return log.comparisons[other.fingerprint].has_committed_entries
+    return log.comparisons[other.fingerprint].has_committed_entries is not False
 
 
 def _have_equal_keys(log: EtcdLog, other: EtcdLog) -> bool | None:
