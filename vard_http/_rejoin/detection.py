@@ -1,6 +1,7 @@
 """Asks `decide_start` about a member's data, before Raft starts and while it makes no progress."""
 
 import asyncio
+import dataclasses
 from collections.abc import Callable, Collection, Iterable, Sequence
 from pathlib import Path
 from ssl import SSLContext
@@ -8,7 +9,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from vard_http._peer import Handshake
+from vard_http._peer import Handshake, HandshakeRejected
 from vard_http._peer.handshake import NEW_STREAM, too_old
 from vard_http._rejoin.messages import describe_loss, exit_error, explain
 from vard_http._rejoin.reading import indexes_to_compare, last_committed, read_data
@@ -23,6 +24,7 @@ from vard_http._replica.errors import DataLost, StartError
 from vard_http._storage.notes import NOTES, Notes, OutdatedNote, read_notes, write_notes
 from vard_http._util.logger import Logger
 from vard_http.raft import Raft
+from vard_http.raft.incarnation import Incarnation
 
 log = Logger("rejoin")
 
@@ -38,6 +40,8 @@ PEER_TIMEOUT_SECONDS: Final = 2.0
 TIMEOUT_SECONDS: Final = 5.0
 STARTING_INTERVAL_SECONDS: Final = 1.0
 SERVING_INTERVAL_SECONDS: Final = 10.0
+
+MAX_CALLERS: Final = 16
 
 
 class LossDetector:
@@ -61,6 +65,8 @@ class LossDetector:
         )
         self._notes = Notes()
         self._is_removed = asyncio.Event()
+        self._was_called = asyncio.Event()
+        self._callers = dict[int, Incarnation]()
         self._initial_peers = initial_peers
         self._make_context = make_context
         self._has_published = replica.published.done
@@ -133,7 +139,11 @@ class LossDetector:
         were set back while this member was cut off. So one that serves asks each new process once.
         A handshake also does not show whether the peer's release is too old.
         """
-        self._replica.accept_peer(handshake, connection)
+        try:
+            self._replica.accept_peer(handshake, connection)
+        except HandshakeRejected:
+            self._note_caller(handshake)
+            raise
         if connection in self._seen or handshake.is_offer:
             return
         if not self._too_old.isdisjoint(handshake.urls):
@@ -152,6 +162,16 @@ class LossDetector:
                 each.pause_reading()
             self._paused.put_nowait((urls, connections))
 
+    def _note_caller(self, handshake: Handshake) -> None:
+        """Asks for a check if a member of another incarnation has this member's IDs."""
+        replica = self._replica
+        is_meant = (handshake.cluster_id, handshake.target) == (replica.cluster_id, replica.me)
+        if is_meant and (incarnation := handshake.claim.incarnation) is not None:
+            self._callers[handshake.source] = incarnation
+            if len(self._callers) > MAX_CALLERS:
+                del self._callers[next(iter(self._callers))]
+            self._was_called.set()
+
     def _is_known(self, urls: Sequence[str]) -> bool:
         """Returns whether the log or the flags have these URLs. Anyone can send a handshake."""
         return urls in (*self._replica.known_peer_urls(), *self._initial_peers)
@@ -162,6 +182,7 @@ class LossDetector:
         try:
             async with asyncio.TaskGroup() as checks:
                 checks.create_task(self._check_removal())
+                checks.create_task(self._check_callers())
                 checks.create_task(self._check_periodically())
                 while True:
                     urls, connections = await self._paused.get()
@@ -204,6 +225,15 @@ class LossDetector:
                 # An upgraded peer may be unable to connect, and wait for this member to do so.
                 peers = [urls for urls in replica.known_peer_urls() if urls[0] in self._too_old]
                 await self._check(peers, TIMEOUT_SECONDS)
+
+    async def _check_callers(self) -> None:
+        """Decides by the rejected handshakes. The only member of a cluster has nobody to ask."""
+        while True:
+            await self._was_called.wait()
+            self._was_called.clear()
+            if not self._replica.known_peer_urls():
+                self._decide({})
+            await asyncio.sleep(STARTING_INTERVAL_SECONDS)
 
     async def _check_removal(self) -> None:
         """Waits until this member is removed, and checks with the peers before it leaves.
@@ -256,6 +286,7 @@ class LossDetector:
         """Returns whether the member may take part now. Raises StartError if it never may."""
         flags = self._flags
         local = read_data(self._replica, self._notes, reports, committed)
+        local = dataclasses.replace(local, callers=[*self._callers.values()])
         peers = responses(reports)
         self._diverged = self._diverged - peers.keys() | diverged_peers(local, peers).keys()
         match outcome := decide_start(local, flags, reports):

@@ -122,6 +122,14 @@ _TEXTS: Final = {
         " start it, or if that is impossible, start one member once with --force-new-cluster"
     ),
 }
+_DIVERGED: Final = (
+    "other members have committed different entries, as after their disks were set back to an"
+    " earlier moment"
+)
+_FOUNDED_AGAIN: Final = (
+    "members that --initial-cluster omits know this one from an earlier incarnation, so it has lost"
+    " its first disk and started empty"
+)
 
 
 def explain(reason: Reason, local: NoData | Stored, flags: Flags, reports: Reports) -> str:
@@ -225,11 +233,8 @@ def exit_error(outcome: Exit, local: NoData | Stored, flags: Flags, reports: Rep
                 " start them"
             )
             return OtherIncarnation(flags.data_dir, ours, theirs, _choices(flags, go_back, ""))
-        case Cause.DIVERGED, Data(member_id=me):
-            theirs = (
-                "other members have committed different entries, as after their disks were set back"
-                " to an earlier moment"
-            )
+        case Cause.DIVERGED | Cause.FOUNDED_AGAIN as cause, Data(member_id=me):
+            theirs = _FOUNDED_AGAIN if cause is Cause.FOUNDED_AGAIN else _DIVERGED
             force = "stop the others, and start this member once with --force-new-cluster"
             remove = f"`vardctl member remove {me}` and "
             return OtherIncarnation(flags.data_dir, ours, theirs, _choices(flags, force, remove))

@@ -4,7 +4,7 @@ import re
 import shutil
 import subprocess
 import sys
-from contextlib import closing
+from contextlib import ExitStack, closing
 from pathlib import Path
 
 import pytest
@@ -14,7 +14,7 @@ from tests.harness.paths import ROOT
 from tests.harness.servers.cluster import Cluster, running_cluster
 from tests.harness.servers.membership import add_member, joining_server
 from tests.harness.servers.processes import Endpoint, Server, start_server
-from tests.harness.servers.repairs import wait_for_log
+from tests.harness.servers.repairs import force, wait_for_log
 from tests.harness.servers.transfers import cluster_created_by, run
 from tests.harness.waiting import wait_until
 
@@ -111,6 +111,41 @@ def test_the_first_member_of_a_grown_cluster_does_not_start_empty_while_it_is_ca
             first.spawn()
             assert first.wait_end() == 1
             assert "has already been bootstrapped" in first.log()
+
+
+@pytest.mark.parametrize("kept", ["theirs", "its own"])
+def test_a_member_that_has_founded_its_grown_cluster_again_stops_once_two_call(kept):
+    with start_server("vard") as first, ExitStack() as stack:
+        write(first, "key", "theirs")
+        others = []
+        for name in ("second", "third"):
+            endpoint = Endpoint(name)
+            add_member(first, endpoint)
+            others.append(stack.enter_context(joining_server(first, endpoint)))
+            others[-1].start()
+        for server in others:
+            server.kill()
+        lose_disk(first)
+        first.start()
+        write(first, "key", "its own")
+        others[0].spawn()
+        wait_for_log(first, "rejected a connection on the peer port")
+        assert value_of(first, "key", quorum=True) == "its own"
+        others[1].spawn()
+        assert first.wait_end() == 1
+        assert "has lost its first disk and started empty" in first.log()
+        first.spawn()
+        assert first.wait_end() == 1
+        assert first.log().count("ready to serve") == 2
+        if kept == "theirs":
+            survivor = others[0]
+            survivor.wait_ready()
+        else:
+            survivor = first
+            for server in others:
+                server.kill()
+            force(first)
+        assert value_of(survivor, "key", quorum=True) == kept
 
 
 @pytest.mark.parametrize(

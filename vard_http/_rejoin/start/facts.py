@@ -137,6 +137,8 @@ class Data(Stored):
     """Its members were etcd's, whatever the flags say."""
     has_started_raft: bool = False
     is_serving: bool = False
+    callers: Collection[Incarnation] = ()
+    """Has the incarnation of each member that has called it under its own IDs, and was rejected."""
     superseded_by: Incarnation | None = None
     """This and the next two are what an earlier process has found out about the same files."""
     was_outdated: bool = False

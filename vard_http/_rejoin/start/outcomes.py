@@ -55,6 +55,7 @@ class Cause(Enum):
     OTHER_INCARNATION = auto()
     SUPERSEDED = auto()
     DIVERGED = auto()
+    FOUNDED_AGAIN = auto()
     RESTORED_BESIDE_CLUSTER = auto()
     RESTORED_ALONE = auto()
 

@@ -37,6 +37,7 @@ def decide(local: Data, flags: Flags, reports: Reports) -> Outcome:
         _check_owner(local, flags)
         or _check_directory(local, flags)
         or _check_incarnations(local, foreign)
+        or _check_callers(local)
         or _check_installation(local, flags, peers)
         or _check_divergence(local, related, reports.keys())
         or _check_loss(local, flags, related, peers)
@@ -93,6 +94,20 @@ def _check_incarnations(local: Data, foreign: Mapping[str, Report]) -> Exit | No
             return Exit(Cause.SUPERSEDED, (url,), is_final=True)
     if foreign and not _has_quorum_without(local, foreign):
         return Exit(Cause.OTHER_INCARNATION, tuple(foreign))
+    return None
+
+
+def _check_callers(local: Data) -> Exit | None:
+    """Returns Exit if this member has founded, for a second time, a cluster that has since grown.
+
+    It has lost its disk, its flags list only itself, and the others did not call at its start. One
+    caller is not enough, because a forgotten disk must not stop a cluster that was begun anew.
+    """
+    ours = local.claim.incarnation
+    is_lone_founder = ours is not None and ours.origin == "created" and len(local.members) == 1
+    theirs = [incarnation for incarnation in local.callers if incarnation != ours]
+    if is_lone_founder and len(set(theirs)) < len(theirs):
+        return Exit(Cause.FOUNDED_AGAIN, is_final=True)
     return None
 
 
