@@ -112,6 +112,13 @@ class Protection:
         has_v2_auth = self._serves_v2 and self._v2.peek_auth_enabled()
         return has_v2_auth and self._open_api != "v3" and not self.v3_accounts.enabled
 
+    def new_members_need_v2_root(self) -> bool:
+        """Returns whether v3's root must not decide alone where v2's protected data is sent.
+
+        While v2 is switched off, anybody can become the root of an open v3.
+        """
+        return not self._serves_v2 and self._open_api != "v3" and self.v2_accounts.enabled
+
     def guest_rights(self, guest: auth_model.Role | None) -> V2Rights:
         """Returns what the role guest gives a client without a login, while v2 has auth.
 

@@ -25,7 +25,14 @@ from vard_http._statemachine.mvcc.errors import (
     FAILED_PRECONDITION,
     INVALID_ARGUMENT,
     UNAVAILABLE,
+    Status,
     StatusError,
+)
+
+_NEEDS_V2_ROOT: Final = Status(
+    errors.PERMISSION_DENIED,
+    "permission denied: a member gets v2's keys and users, although v2 is switched off; log in with"
+    " the name and password or the certificate of v2's root, or set --unauthenticated-api=v3",
 )
 
 _TRANSLATED_ERRORS: Final = {
@@ -75,6 +82,7 @@ class ClusterService(RpcService):
     )
     async def add(self, call: Call, request: pb.MemberAddRequest) -> pb.MemberAddResponse:
         urls = _parse_peer_urls(request.peerURLs)
+        self._protect_v2(call)
         is_withdrawn = partial(self._backend.is_withdrawn, call)
         change = self._replica.reconfiguration.add(
             urls, learner=request.isLearner, is_withdrawn=is_withdrawn
@@ -107,6 +115,7 @@ class ClusterService(RpcService):
     )
     async def update(self, call: Call, request: pb.MemberUpdateRequest) -> pb.MembersResponse:
         _parse_peer_urls(request.peerURLs)  # etcd crashes on invalid ones.
+        self._protect_v2(call)
         # They are normalized one by one, because etcd keeps their order.
         urls = tuple(_parse_peer_urls([url])[0] for url in request.peerURLs)
         is_withdrawn = partial(self._backend.is_withdrawn, call)
@@ -124,6 +133,12 @@ class ClusterService(RpcService):
         is_withdrawn = partial(self._backend.is_withdrawn, call)
         change = self._replica.reconfiguration.promote(request.ID, is_withdrawn=is_withdrawn)
         return await self._members_after(change)
+
+    def _protect_v2(self, call: Call) -> None:
+        """Raises StatusError unless the caller may have v2's data sent to a peer URL."""
+        is_protected = self._backend.protection.new_members_need_v2_root()
+        if is_protected and not self._authorizer.may_read_all_of_v2(call):
+            raise _NEEDS_V2_ROOT.error()
 
     async def _members_after(self, change: Awaitable[None]) -> pb.MembersResponse:
         await _await_change(change)
