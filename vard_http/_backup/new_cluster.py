@@ -27,7 +27,13 @@ from vard_http._gocompat.encoding import KEYS_PREFIX
 from vard_http._replica.start import resolve_address
 from vard_http._statemachine import incarnation
 from vard_http._statemachine.appliers import chunk_kind, decode_chunk, encode_chunk
-from vard_http._statemachine.members import RESTORED_COUNTER_PATH, SYSTEM_PREFIX, raft_attributes
+from vard_http._statemachine.first_write import summarize_v3
+from vard_http._statemachine.members import (
+    IMPORTED_V3_PATH,
+    RESTORED_COUNTER_PATH,
+    SYSTEM_PREFIX,
+    raft_attributes,
+)
 from vard_http._statemachine.mvcc.keys.revisions import FIRST_REVISION
 from vard_http._statemachine.mvcc.log.apply import V3Applier
 from vard_http._statemachine.mvcc.snapshot import as_ordinary, continue_ordinary
@@ -110,12 +116,12 @@ def with_new_members(
     image: StoreSnapshot,
     members: Mapping[int, Sequence[str]],
     learners: Collection[int] = (),
-    *,
-    clock_offset: int | None = None,
+    system_values: Iterable[tuple[bytes, bytes]] = (),
 ) -> StoreSnapshot:
     """Returns the v2 snapshot with unstarted `members` as its membership records (below /0).
 
-    The index, the event history, the sessions of vard clients and all other nodes are unchanged.
+    `system_values` are the paths and values of further nodes there. The index, the event history,
+    the sessions of vard clients and all other nodes are unchanged.
     """
     index = image.index
     member_directories: dict[bytes, Node | Directory] = {}
@@ -125,9 +131,8 @@ def with_new_members(
         member_directories[format_id(member).encode()] = directory
     members_directory = Directory(Node(None, index, index, 0), member_directories, 0)
     system_nodes: dict[bytes, Node | Directory] = {b"members": members_directory}
-    if clock_offset is not None:
-        offset = Node(b"+%d" % clock_offset, index, index, 0)
-        system_nodes[RESTORED_COUNTER_PATH.removeprefix(SYSTEM_PREFIX)] = offset
+    for path, value in system_values:
+        system_nodes[path.removeprefix(SYSTEM_PREFIX)] = Node(value, index, index, 0)
     system_directory = Directory(Node(None, 0, 0, 0), system_nodes, 0)
     root = Directory(image.root.node, {**image.root.children, b"0": system_directory}, 0)
     return StoreSnapshot(index, image.stats, image.history, root, image.clients)
@@ -145,7 +150,9 @@ def make_data_directory(data_dir: Path, plan: ClusterPlan, content: Content) -> 
 def write_database(staging: Path, plan: ClusterPlan, content: Content) -> None:
     """Creates the database of the member in `plan` in the empty directory `staging`."""
     with closing(create_storage(staging, plan.identity)) as storage:
-        meta = _install(storage, plan, content)
+        offset = plan.clock_offset
+        values = {} if offset is None else {RESTORED_COUNTER_PATH: b"+%d" % offset}
+        meta = _install(storage, plan, content, values)
         # Read v2's part back, so that an unusable one fails now and not at the first start.
         Store().restore(takewhile(lambda chunk: not chunk_kind(chunk), storage.read_snapshot(meta)))
 
@@ -166,10 +173,12 @@ def import_directory(
     release: Release | None = None,
     *,
     allow_loss: bool = False,
+    is_in_place: bool = False,
 ) -> Imported:
     """Creates the database of the member in `plan` in the empty directory `staging`.
 
-    The v3 data goes straight into its tables. Raises TransferError, StorageError and OSError.
+    The v3 data goes straight into its tables. A member that `is_in_place` of etcd also gets what it
+    needs to notice the first write. Raises TransferError, StorageError and OSError.
     """
     with closing(create_storage(staging, plan.identity)) as storage:
         applier = V3Applier(storage.revisions)
@@ -179,7 +188,8 @@ def import_directory(
         for name, value in (outdated | dict(applier.store.metadata())).items():
             storage.revisions.set_metadata(name, value)
         storage.write_pending()
-        _install(storage, plan, content)
+        values = {IMPORTED_V3_PATH: summarize_v3(applier.store)} if is_in_place else {}
+        _install(storage, plan, content, values)
     revision = applier.store.revisions.revision
     roots = map(content.store.peek, (KEYS_PREFIX, USERS_PATH, ROLES_PATH))
     has_v2 = any(isinstance(root, Directory) and root.children for root in roots)
@@ -188,7 +198,9 @@ def import_directory(
     )
 
 
-def _install(storage: Storage, plan: ClusterPlan, content: Content) -> SnapshotMeta:
+def _install(
+    storage: Storage, plan: ClusterPlan, content: Content, system_values: Mapping[bytes, bytes]
+) -> SnapshotMeta:
     """Installs the content as the member's first Raft snapshot."""
     voters = plan.members.keys() - plan.learners
     configuration = Configuration(tuple(sorted(voters)), tuple(sorted(plan.learners)))
@@ -196,7 +208,7 @@ def _install(storage: Storage, plan: ClusterPlan, content: Content) -> SnapshotM
     index = max(content.index, content.v3_index)
     meta = SnapshotMeta(index, content.term, configuration)
     image = with_new_members(
-        content.machine.image(), plan.members, plan.learners, clock_offset=plan.clock_offset
+        content.machine.image(), plan.members, plan.learners, system_values.items()
     )
     # The first leader gives the new incarnation an ID of its own.
     kept = (chunk for chunk in content.applier_chunks if chunk_kind(chunk) != incarnation.KIND)

@@ -10,7 +10,7 @@ from vard_http._backup.etcd import old_files
 from vard_http._backup.etcd.files import EtcdFiles
 from vard_http._config import Config
 from vard_http._replica import ServerReplica
-from vard_http._server.first_write import FirstWrite
+from vard_http._statemachine.first_write import has_had_write
 from vard_http._statemachine.protection import Protection
 from vard_http._statemachine.v2.auth_model import GUEST
 from vard_http._storage import StorageError
@@ -20,7 +20,6 @@ from vard_http._util.logger import Logger
 
 log = Logger("start")
 
-POLL_SECONDS: Final = 0.05
 RETRY_SECONDS: Final = 10.0
 
 
@@ -39,8 +38,7 @@ class AfterEtcd:
         self._files = EtcdFiles(
             Path(config.data_dir), Path(config.wal_dir) if config.wal_dir else None
         )
-        self._lock = asyncio.Lock()
-        self._first_write = FirstWrite(replica)
+        self._has_failed = asyncio.Event()
         self._has_begun_move = bool(old_copies(self._files.data_dir)) and not self._had_files
 
     async def warn_of_closed_apis(self) -> None:
@@ -50,31 +48,35 @@ class AfterEtcd:
                 log.warning(warning)
 
     async def move_files(self) -> None:
-        """Moves the files aside after the first write."""
+        """Moves the files aside once the state has a write, and before that is acknowledged."""
+        self._replica.ready_handler.before_outcome = self._move_after_write
+        self._move_after_write()
+        await self._has_failed.wait()
         while True:
-            is_due = self._has_begun_move or self._first_write.has_happened()
-            if is_due and await self._try_to_move():
+            await asyncio.sleep(RETRY_SECONDS)
+            if self._try_to_move():
                 return
-            await asyncio.sleep(RETRY_SECONDS if is_due else POLL_SECONDS)
 
-    async def finish(self) -> None:
-        """Catches up on a write that has arrived just before the member stops."""
-        if self._first_write.has_happened():
-            await self._try_to_move()
+    def _move_after_write(self) -> None:
+        replica = self._replica
+        if self._has_begun_move or has_had_write(replica.store, replica.mvcc, replica.cluster):
+            replica.ready_handler.before_outcome = None
+            if not self._try_to_move():
+                self._has_failed.set()
 
     async def erase_files(self) -> None:
         """Erases the files for a purge. Raises StorageError and OSError."""
         if not self.origin:
             return
         try:
-            await self._move()
+            self._move()
             await asyncio.to_thread(old_files.erase, self._files)
         except TransferError as error:
             raise StorageError(f"etcd's old files cannot be erased: {error}") from error
 
-    async def _try_to_move(self) -> bool:
+    def _try_to_move(self) -> bool:
         try:
-            await self._move()
+            self._move()
         except (TransferError, OSError) as error:
             log.warning(
                 f"etcd would serve outdated data from {self._files.member}; move that away",
@@ -83,10 +85,9 @@ class AfterEtcd:
             return False
         return True
 
-    async def _move(self) -> None:
-        async with self._lock:
-            target = await asyncio.to_thread(old_files.move_aside, self._files, self.origin)
-        if target is not None:
+    def _move(self) -> None:
+        """Blocks the event loop once, while it reads the last file of etcd's log."""
+        if target := old_files.move_aside(self._files, self.origin):
             log.info("etcd's files are outdated now, and may be deleted", moved_to=str(target))
 
 

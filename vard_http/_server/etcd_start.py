@@ -176,7 +176,7 @@ def _import(etcd: EtcdDirectory, task: ImportEtcd, plan: ClusterPlan, staging: P
     for name, doubt in task.left_out.items():
         log.warning(f"the directory of {name} is left out, because {doubt}")
     log.info("importing etcd's data, because this member has the latest log")
-    imported = import_directory(etcd, staging, plan)
+    imported = import_directory(etcd, staging, plan, is_in_place=True)
     for warning in imported.notes:
         log.warning(warning.removeprefix("warning: "))
     log.info("imported etcd's data", revision=imported.revision, v2_index=imported.v2_index)

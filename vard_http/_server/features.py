@@ -199,7 +199,7 @@ def rejoin(
 def after_etcd(after: AfterEtcd) -> Feature:
     if not after.origin:
         return Feature()
-    return Feature(jobs=[after.warn_of_closed_apis, after.move_files], last_jobs=[after.finish])
+    return Feature(jobs=[after.warn_of_closed_apis, after.move_files])
 
 
 def resize(replica: ServerReplica, config: Config) -> Feature:

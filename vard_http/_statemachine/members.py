@@ -21,8 +21,10 @@ MEMBERS: Final = b"/0/members"
 REMOVED: Final = b"/0/removed_members"
 VERSION: Final = b"/0/version"
 V2_DATA_SETTING_PATH: Final = b"/0/v2-data"
-RESTORED_COUNTER_PATH: Final = b"/0/restored_counter"
 """The v2 store holds the cluster's value of `--v2-data` at this path."""
+RESTORED_COUNTER_PATH: Final = b"/0/restored_counter"
+IMPORTED_V3_PATH: Final = b"/0/imported_v3"
+"""A start on etcd's data leaves a summary of v3's state here."""
 CLUSTER_VERSION: Final = b"3.4.0"
 
 

@@ -10,7 +10,7 @@ import pytest
 from loadtest.releases import last_source
 from tests.e2e.migration.replacement import data_of, return_to_etcds_files, start_as, stopped_etcd
 from tests.harness.clients import v2, v3
-from tests.harness.servers.processes import start_server
+from tests.harness.servers.processes import Endpoint, start_server
 from tests.harness.servers.repairs import vardctl, wait_for_log
 from tests.harness.servers.transfers import AS_ROOT, enable_auth, import_keys
 from tests.harness.waiting import wait_until
@@ -45,7 +45,7 @@ def test_the_first_write_stops_etcd_until_its_files_are_put_back(write):
         start_as("vard", server)
         assert (data_of(server) / "member").is_dir()
         WRITES[write](server)
-        wait_for_log(server, "etcd's files are outdated now")
+        assert (data_of(server) / "member").is_file()
         server.kill()
         server.kind = "etcd"
         server.spawn()
@@ -67,17 +67,21 @@ def test_a_login_and_a_compaction_leave_etcds_files_in_place():
         token = v3.log_in(server, "root")
         assert "error" not in v3.post_v3(server, "kv/compaction", token=token, revision=revision)
         for _ in range(2):
-            start_as("vard", server)  # A member that stops catches up on any write.
+            start_as("vard", server)
             assert (data_of(server) / "member").is_dir()
         v3.put(server, "a", "third", token=v3.log_in(server, "u"))
         wait_for_log(server, "etcd's files are outdated now")
 
 
-def test_a_write_under_the_last_release_counts_after_the_upgrade():
+@pytest.mark.parametrize("write", ["v3", "lease", "v3 users"])
+@pytest.mark.parametrize("importer", ["last release", "this release"])
+def test_a_write_under_the_last_release_counts_after_the_upgrade(importer, write):
     with stopped_etcd() as server:
+        if importer == "this release":
+            start_as("vard", server)
         server.source = last_source()
         start_as("vard", server)
-        v3.put(server, "key", "new")
+        WRITES[write](server)
         server.source = None
         start_as("vard", server)
         wait_for_log(server, "etcd's files are outdated now")
@@ -242,3 +246,31 @@ def test_v2s_users_close_v3_only_while_v2_is_served(remedy):
         assert v3.get(server, "key") == "old"
         assert server.log().count("etcd left v3 open") == 1
         assert v2.get(server, "/vard/backup").status == 401
+
+
+@pytest.mark.ci
+def test_no_new_member_gets_the_data_of_a_switched_off_v2_without_its_root():
+    with start_server("vard", ["--bcrypt-cost=4"]) as server:
+        v2.write(server, "key", SECRET)
+        enable_auth(server)
+        server.extra_flags += ("--enable-v2=false",)
+        server.restart()
+        endpoint = Endpoint("new")
+        urls = [endpoint.peer_url]
+
+        def add(token=""):
+            return v3.post_v3(
+                server, "cluster/member/add", token=token, peerURLs=urls, isLearner=True
+            )
+
+        assert "v2's root" in add()["error"]
+        own_id = str(int(server.endpoint.member_id, 16))
+        moved = v3.post_v3(server, "cluster/member/update", ID=own_id, peerURLs=urls)
+        assert "v2's root" in moved["error"]
+        v3.enable_auth(server)  # Anybody can do this, because v3 is open.
+        token = v3.log_in(server, "root")
+        assert "v2's root" in add(token)["error"]
+        v3.post_v3(server, "auth/user/changepw", token=token, name="root", password="secret")
+        login = v3.post_v3(server, "auth/authenticate", name="root", password="secret")
+        assert "error" not in add(login["token"])
+        endpoint.release()

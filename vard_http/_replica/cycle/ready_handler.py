@@ -58,6 +58,8 @@ class ReplicaReadyHandler:
         """Committed entries wait here while a long command is applied, or while `is_blocked`."""
         self.is_inside_command = False
         """True while only some slices of the first unapplied entry are applied."""
+        self.before_outcome: Callable[[], None] | None = None
+        """It runs after each entry or snapshot is applied, and before any client gets a result."""
         disk.snapshotter.register_applied(lambda: self.applied)
         self._needs_storage = needs_storage
         self._pauses = 0
@@ -198,6 +200,8 @@ class ReplicaReadyHandler:
         self._receiver.adopt()
         self.applied = meta.index
         self._snapshotter.release_changes(meta.index)  # From here on, the new store holds them too.
+        if self.before_outcome is not None:
+            self.before_outcome()
         self._presence.on_snapshot_installed()
         self._reconfiguration.on_snapshot_installed()
 
@@ -245,12 +249,16 @@ class ReplicaReadyHandler:
                     self._metrics.applying.add(now - seconds, now)
                 self._apply_seconds = 0.0
                 self.applied = entry.index
+                if self.before_outcome is not None:
+                    self.before_outcome()
                 if proposal is not None:
                     run_callback(pending.pop(number).done, outcome)
             else:
                 if entry.kind == CONFIGURATION:
                     change = decode_data(entry.data).change
                     machine.reconfigure(entry.index, change)
+                    if self.before_outcome is not None:
+                        self.before_outcome()
                     self._reconfiguration.on_applied(change)
                 self.applied = entry.index
             committed.popleft()
