@@ -22,6 +22,7 @@ from vard_http._statemachine.bump import (
     DEFAULT_BUMP,
     FIRST_CLOCK_COUNTER,
     MAX_COUNTER,
+    clock_counter,
 )
 from vard_http._statemachine.mvcc.log.apply import V3Applier
 from vard_http._statemachine.mvcc.snapshot import (
@@ -52,23 +53,19 @@ class _WithV3Header:
         yield from chunks
 
 
-def clock_offset(amount: int) -> int | None:
-    """Returns how far above its clock's value the restored cluster raises its counters.
+def _default_amount(content: Content) -> int:
+    """Returns DEFAULT_BUMP, or less if that would put counters from the clock ahead of the clock.
 
-    Returns None for a small amount, which is added exactly, as by etcdutl.
+    The cluster could then not raise them to its clock's value. 0.14 raises them no further, so they
+    rise halfway to the value at the time of the backup, whose clock may have been ahead. A CORRUPT
+    alarm keeps the cluster from raising the revision.
     """
-    if amount < DEFAULT_BUMP:
-        return None
-    return 0 if amount == DEFAULT_BUMP else amount
-
-
-def _needs_only_the_clock(content: Content) -> bool:
-    """Returns whether the counters are from the clock, and the cluster can raise them again.
-
-    DEFAULT_BUMP would put them hours ahead of the clock. A CORRUPT alarm freezes the revision.
-    """
-    is_from_clock = min(content.revision, content.store.index) >= FIRST_CLOCK_COUNTER
-    return is_from_clock and AlarmType.CORRUPT.name not in alarms_in(content.applier_chunks)
+    counters = (content.revision, content.store.index)
+    is_frozen = AlarmType.CORRUPT.name in alarms_in(content.applier_chunks)
+    if min(counters) < FIRST_CLOCK_COUNTER or is_frozen:
+        return DEFAULT_BUMP
+    room = (clock_counter(content.time_ns) - max(counters)) // 2
+    return min(max(room, CLOCK_COUNTS_PER_SECOND), DEFAULT_BUMP)
 
 
 def bump_revision(content: Content, amount: int) -> Content:
@@ -78,8 +75,8 @@ def bump_revision(content: Content, amount: int) -> Content:
     TransferError if a counter would be too high.
     """
     later = "; the cluster's first start raises both further" if amount >= DEFAULT_BUMP else ""
-    if amount == DEFAULT_BUMP and _needs_only_the_clock(content):
-        amount = CLOCK_COUNTS_PER_SECOND
+    if amount == DEFAULT_BUMP:
+        amount = _default_amount(content)
     header = first_v3_chunk(content.applier_chunks) or empty_snapshot()
     old = snapshot_revision(header)
     new = old + amount

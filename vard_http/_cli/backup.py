@@ -13,7 +13,7 @@ import msgspec
 
 from vard_http._backup import archive, options
 from vard_http._backup.alarms import alarms_in, describe_alarm
-from vard_http._backup.bump import bump_revision, clock_offset
+from vard_http._backup.bump import bump_revision
 from vard_http._backup.download import download_backup
 from vard_http._backup.errors import TransferError
 from vard_http._backup.etcd.apply_rules import Release, parse_release
@@ -50,6 +50,7 @@ from vard_http._migration.options import copy_options
 from vard_http._migration.sides import Choices, Side
 from vard_http._server.etcd_logs import choose_directory
 from vard_http._server.heap import tune_allocation
+from vard_http._statemachine.bump import clock_offset
 from vard_http._vardctl.main import session_for
 from vard_http._vardctl.output.console import CommandError
 from vard_http.client import Client

@@ -34,7 +34,7 @@ from vard_http._standby.status import status_of
 from vard_http._standby.supervision import can_abort
 from vard_http._standby.tasks import first_of, now
 from vard_http._standby.verification import is_cheap_to_hash, verify, verify_keys
-from vard_http._statemachine.bump import MAX_COUNTER
+from vard_http._statemachine.bump import MAX_COUNTER, clock_offset, counter_after_restore
 from vard_http._statemachine.mvcc.standby import commands
 from vard_http._statemachine.mvcc.standby.state import Phase
 from vard_http._util import system
@@ -299,9 +299,13 @@ class Takeover:
             raise Refused(f"{running}: use `vardctl standby takeover`, or stop it first")
         if not local.state.is_seeded:
             raise Refused("the standby has never had a complete copy")
-        bump_to = max(local.revision, local.progress.source_revision) + query.bump_revision
+        highest = max(local.revision, local.progress.source_revision)
+        bump_to = highest + query.bump_revision
         if bump_to > MAX_COUNTER:
             raise Refused(f"--bump-revision is too large: a revision's limit is {MAX_COUNTER}")
+        if (offset := clock_offset(query.bump_revision)) is not None:
+            # Like a restore, it continues at the clock's value, so that a later one is above it.
+            bump_to = counter_after_restore(highest, local.now_ns(), offset)
         if query.action == "force":
             await local.set_fence_source_from(local.revision)
             copied = local.revision

@@ -43,13 +43,27 @@ encode: Final = msgspec.msgpack.Encoder().encode
 _decode: Final = msgspec.msgpack.Decoder(Bump).decode
 
 
+def clock_counter(time_ns: int) -> int:
+    return (time_ns - _CLOCK_START_NS) // _NANOSECONDS_PER_COUNT
+
+
+def clock_offset(amount: int) -> int | None:
+    """Returns how far above the clock's value a --bump-revision of `amount` raises a counter.
+
+    Returns None for a small amount, which is added exactly, as by etcdutl.
+    """
+    if amount < DEFAULT_BUMP:
+        return None
+    return 0 if amount == DEFAULT_BUMP else amount
+
+
 def counter_after_restore(highest: int, now_ns: int, offset: int = 0) -> int:
     """Returns the value at which both counters continue, if the higher one is at `highest`.
 
     The clock's value rises faster than any cluster's. So it is above all that clients have seen,
     however many restores there were, unless the clock is wrong. `offset` is added to it.
     """
-    by_clock = (now_ns - _CLOCK_START_NS) // _NANOSECONDS_PER_COUNT + offset
+    by_clock = clock_counter(now_ns) + offset
     return min(by_clock if by_clock > highest else highest + DEFAULT_BUMP, MAX_COUNTER)
 
 

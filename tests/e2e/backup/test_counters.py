@@ -4,10 +4,12 @@ import json
 import re
 import shlex
 import subprocess
+import time
 from base64 import b64decode
 
 import pytest
 
+from loadtest.releases import last_source
 from tests.harness.clients import v3
 from tests.harness.clients.etcd_tools import etcdctl, restore_snapshot
 from tests.harness.clients.v2 import get, value_of, write
@@ -17,6 +19,7 @@ from tests.harness.servers.processes import Server, start_server
 from tests.harness.servers.transfers import AS_ROOT, cluster_created_by, enable_auth, only, run
 from vard_http._backup.etcd.snapshot_file import read_snapshot_file
 from vard_http._backup.stopped_member import read_member
+from vard_http._statemachine.bump import clock_counter
 
 pytestmark = pytest.mark.ci
 
@@ -97,6 +100,23 @@ def test_no_restore_gives_out_a_counter_again(tmp_path):
             if number == 1:
                 server.restart()
                 assert v3.put(server, "token", "after a restart") == counters[1] + 1
+
+
+@pytest.mark.slow
+def test_counters_from_the_clock_rise_even_if_the_last_release_starts_on_the_restore(tmp_path):
+    with start_server("vard") as old:
+        hours_ago = clock_counter(time.time_ns() - 6 * 3600 * BILLION)
+        run("backup", "--endpoints", old.endpoint.client_url, tmp_path / "first")
+    with Server("vard") as restored, Server("vard") as again:
+        restored.source = again.source = last_source()
+        data = ("--data-dir", restored.directory / "data")
+        run("restore", tmp_path / "first", *data, f"--bump-revision={hours_ago}")
+        restored.start()
+        used = max(index_of_write(restored), v3.put(restored, "key", "kept"))
+        run("backup", "--endpoints", restored.endpoint.client_url, tmp_path / "second")
+        run("restore", tmp_path / "second", "--data-dir", again.directory / "data")
+        again.start()
+        assert min(index_of_write(again), v3.put(again, "key", "new")) > used + BILLION // 2
 
 
 def test_a_relative_directory_is_never_guessed(tmp_path, monkeypatch):

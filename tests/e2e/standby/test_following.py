@@ -28,6 +28,7 @@ from vard_http._backup.continuous.backlog import Backlog
 from vard_http._backup.locations.times import format_time
 from vard_http._replica import StartError
 from vard_http._standby import reconciler, seeding, session, source, spool, verification
+from vard_http._statemachine.bump import clock_counter
 from vard_http.embed import Cluster, Server
 
 pytestmark = pytest.mark.etcd
@@ -223,9 +224,10 @@ def test_leases_expire_only_after_a_forced_promotion(etcd):
 
         wait_until(has_outlived_the_lease, stops_raising=CHECK_ERRORS)
         assert "--force" in fails(standby, "standby", "promote", "--yes")
+        before = clock_counter(time.time_ns())
         assert "are lost" in succeeds(standby, "standby", "promote", "--force", "--yes")
-        bumped = revision + 10**9
-        assert content(standby)["hash"][1] == bumped
+        bumped = content(standby)["hash"][1]
+        assert before < bumped < clock_counter(time.time_ns())  # A later restore is above it.
         with reader.watch("k", revision=bumped + 1) as events:
             assert next(events).deleted
 

@@ -204,7 +204,7 @@ def abort(session: Session) -> None:
     type=click.IntRange(1, (1 << 63) - 1),
     default=DEFAULT_BUMP,
     metavar="N",
-    help=f"Must exceed the number of lost revisions. [default: {DEFAULT_BUMP}]",
+    help="Must exceed the number of lost revisions. [default: up to a value from the clock]",
 )
 @pass_session
 def promote(session: Session, yes: bool, force: bool, bump_revision: int) -> None:
@@ -221,7 +221,7 @@ def promote(session: Session, yes: bool, force: bool, bump_revision: int) -> Non
         f" {pluralize(status.lag_revisions, 'revision', 'revisions')},"
         f" from at most the last {status.lag_seconds + 1:.0f} s.\n"
         "So are all v2 keys, and possibly the latest changes of leases, users and roles.\n"
-        f"The revision is raised by {bump_revision} and marked compacted, so watchers read again.\n"
+        "The revision is raised and marked compacted, so watchers read again.\n"
         "Holders of locks at the old site may still be running. Keep the source from starting."
     )
     if AbortReason(status.abort_reason).has_changed_accounts:
