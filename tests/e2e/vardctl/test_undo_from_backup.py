@@ -82,6 +82,14 @@ def test_directories_expire_again_as_they_did(source, tmp_path):
         for number in range(1000 * (source == "history")):  # The events then forget the updates.
             write(server, "other", str(number))
         state = f"--from={tmp_path}/backup" if source == "backup" else f"/@{index}"
+        if source == "history":
+            told = succeeds(server, "diff", "--v2", state).err.splitlines()
+            assert [line for line in told if "TTL" in line] == [
+                "/got/: has got a TTL",
+                "/lost/: has lost its TTL",
+                "/recreated/: has got a TTL",
+                "/refreshed/: has got a TTL",
+            ]
         plan = succeeds(server, "undo", "--v2", state, "--yes").err
         assert {name: has_ttl(name) for name in had_ttl} == had_ttl
         assert [name for name in had_ttl if f"/{name}/:" not in plan] == ["renewed"]
