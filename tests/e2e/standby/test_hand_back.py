@@ -373,8 +373,10 @@ def test_a_journal_of_0_12_is_taken_but_its_fence_is_not_trusted(site, ending):
 
 
 def test_v2_keys_stay_behind_only_on_request(site):
-    late = f"ETCDCTL_API=2 etcdctl --endpoints {url_of(site.old)} set /k v; sleep 600"
-    assert "a v2 key was written" in fails(site.old, *site.command(late))
+    late = f"ETCDCTL_API=2 etcdctl --endpoints {url_of(site.old)} set /k v"
+    assert "undone" in fails(site.old, *site.command(late))
+    assert get(site.old, "/v2/keys/k").status == 404
+    succeeds(site.old, "set", "/k", "v")
     assert "give --discard-v2 to" in fails(site.old, *site.command(*site.switch))
     assert accepts_writes(site.old)
     for options in (["--discard-v2"], []):
@@ -398,6 +400,19 @@ def test_accounts_cannot_change_under_the_fence(site):
     assert "corrupt" in post_v3(site.old, "auth/role/add", name="lost")["error"]
     assert "undone" in fails(site.old, *site.command())
     assert "error" not in post_v3(site.old, "auth/role/add", name="lost")
+
+
+def test_the_fenced_etcd_checks_permissions(site):
+    """etcd 3.4 and 3.5 stop checking when an alarm is raised, but not if they start with one."""
+    enable_auth(site.old)
+    program = f"etcdctl --endpoints {url_of(site.etcd)}"
+    errors = site.file.with_name("errors")
+    intrude = (
+        f"until {program} --user root:secret alarm list | grep CORRUPT; do sleep 0.1; done;"
+        f" {program} role add intruder 2> {errors} || true"
+    )
+    assert "handed back" in succeeds(site.old, *site.command(*site.switch, intrude))
+    assert "user name is empty" in errors.read_text()
 
 
 def test_an_account_that_is_added_to_the_fenced_etcd_keeps_it_fenced(site):

@@ -340,6 +340,15 @@ def test_v2_and_alarms_stop_it(etcd_with_v2, bystanders):
         assert "CORRUPT" in vardctl(standby, "alarm", "list").out
 
 
+def test_a_fenced_source_accepts_no_first_v2_key():
+    with start_server("vard") as old, Server(standby_of=url_of(old)) as standby:
+        await_status(standby, healthy=True)
+        drain(standby)
+        assert "fenced for a move" in fails(old, "set", "/k", "lost")
+        succeeds(standby, "standby", "abort")
+        succeeds(old, "set", "/k", "kept")
+
+
 @pytest.mark.etcd
 def test_members_of_the_source_that_disagree_stop_it(etcd, monkeypatch):
     other = f"http://localhost:{etcd.port}"

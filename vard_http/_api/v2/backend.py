@@ -9,6 +9,7 @@ from typing import Final, Protocol
 
 from msgspec.structs import replace
 
+from vard_http._gocompat.encoding import KEYS_PREFIX
 from vard_http._protobuf.messages import AlarmType
 from vard_http._replica import (
     MemberConflict,
@@ -23,7 +24,10 @@ from vard_http._replica.requests.reads import ReadCallback
 from vard_http._statemachine import Cluster, MemberRecord, count_lookups
 from vard_http._statemachine.v2 import (
     Command,
+    Create,
+    Directory,
     Event,
+    Set,
     Store,
     StoreError,
     Watcher,
@@ -41,6 +45,7 @@ log = Logger("api")
 HEALTH_TIMEOUT_SECONDS: Final = 1.0
 
 _NO_SPACE: Final = b"etcdserver: mvcc: database space exceeded"
+_FENCED: Final = b"etcdserver: the cluster is fenced for a move, which would lose a v2 key"
 STANDBY: Final = b"etcdserver: a standby accepts no writes"
 
 Outcome = Event | StoreError | ReplicaError
@@ -147,6 +152,8 @@ class MemberBackend:
     def propose(self, command: Command, callback: OutcomeCallback, by: str = "") -> None:
         if self._replica.is_standby:
             callback(StoreError(errors.RAFT_INTERNAL, STANDBY, 0))
+        elif self._replica.v3.store.alarms.raised and self._is_fenced_against(command):
+            callback(StoreError(errors.RAFT_INTERNAL, _FENCED, 0))
         elif self._replica.quota.rejects(added_bytes(command)):
             callback(StoreError(errors.RAFT_INTERNAL, _NO_SPACE, 0))
         elif self._memory.may_be_short and self._memory.rejects(command):
@@ -155,6 +162,19 @@ class MemberBackend:
             if (now := self._replica.peer_clocks.stamp(command.now)) != command.now:
                 command = replace(command, now=now)
             self._replica.proposals.propose(AuthoredCommand(by, command), callback)
+
+    def _is_fenced_against(self, command: Command) -> bool:
+        """Returns whether the command would create the first v2 key during a move of the cluster.
+
+        A takeover or a hand-back fences it by a CORRUPT alarm for an invented member, and copies no
+        v2 keys. It has asked the operator about those only if there were some.
+        """
+        alarmed = self._replica.mvcc.alarms.members(AlarmType.CORRUPT)
+        cluster = self.cluster
+        is_fenced = bool(alarmed - cluster.members.keys() - cluster.removed)
+        keys = self.store.peek(KEYS_PREFIX)
+        is_empty = not (isinstance(keys, Directory) and keys.children)
+        return is_fenced and is_empty and isinstance(command, Set | Create)
 
     @property
     def cluster(self) -> Cluster:

@@ -14,7 +14,7 @@ from vard_http._protobuf.fences import NONCE_BITS, hand_back_fence
 from vard_http._standby.errors import Refused
 from vard_http._standby.hand_back.decision import Endpoint, Side
 from vard_http._standby.hand_back.journal import Journal, Record
-from vard_http._standby.hand_back.members import Members, read_auth, save_with_fingerprint
+from vard_http._standby.hand_back.members import Members, save_with_fingerprint
 from vard_http._standby.headroom import MAX_QUOTA_USAGE
 from vard_http._standby.source import Source, SourceConnection
 from vard_http._standby.tasks import all_of, now
@@ -82,9 +82,8 @@ async def prepare(source: Source, etcd_urls: Sequence[str], snapshot: Path) -> P
         )
         _check_file(snapshot, (await connection.status()).dbSizeInUse)
         await _check_upgraded(connection)
-        warnings = await _find_warnings(connection, snapshot.parent)
     has_v2_keys = await _may_have_v2_keys(source, found)
-    warnings += [
+    warnings = [
         f"{endpoint.url} does not respond ({endpoint.error}), so its stop cannot be seen"
         for endpoint in found
         if endpoint.side is Side.NOBODY and endpoint.url in advertised
@@ -159,16 +158,6 @@ def _check_file(snapshot: Path, size: int) -> None:
         raise Refused(f"{snapshot} exists: delete it, or give another FILE")
     if shutil.disk_usage(snapshot.parent).free < size:
         raise Refused(f"{snapshot} needs at least {format_size(size)} of free space")
-
-
-async def _find_warnings(connection: SourceConnection, scratch: Path) -> list[str]:
-    warnings = []
-    if (await read_auth(connection, scratch)).is_enabled:
-        warnings.append(
-            "while they are fenced, etcd 3.4 and 3.5 let anybody change users and roles without a"
-            " login, which stops the hand-back: keep untrusted clients away"
-        )
-    return warnings
 
 
 async def estimate(source: Source, record: Record, scratch: Path) -> Estimate:
