@@ -95,7 +95,7 @@ bench-etcd: $(VENV)/.run ## the same against etcd
 	@$(PROGRAMS) etcd
 	@$(BIN)/python -m loadtest bench --service etcd $(FLAGS)
 
-bench-locust: $(VENV)/.loadtest ## compare both HTTP servers and etcd, in build/locust/index.html
+bench-locust: $(VENV)/.loadtest ## compare with etcd under Locust, in build/locust/report.md
 	@$(PROGRAMS) etcd
 	@$(BIN)/python -m loadtest locust $(FLAGS)
 

@@ -2,14 +2,14 @@
 
 import sys
 
-from loadtest import bench, compare, locust_reports, ordinary, report, sizing
+from loadtest import bench, compare, ordinary, report, sizing
 
 _USAGE = """usage: python -m loadtest COMMAND [--help] ...
   compare   measure vard_http and etcd side by side
   report    regenerate a comparison's tables and chart
   ordinary  compare ordinary loads with and without fairness
   sizing    measure one member as it grows to 8 GiB
-  locust    compare both HTTP servers and etcd with Locust, on a page with a chart
+  locust    compare only Locust's rows, in one round of 10 s, into build/locust/
   setup     write the keys of vard's own bench
   bench     run vard's own bench
 Locust's users: locust -f loadtest/locustfile.py --host http://127.0.0.1:2379"""
@@ -26,7 +26,7 @@ def main() -> int:
         case ["sizing", *rest]:
             return sizing.main(rest)
         case ["locust", *rest]:
-            return locust_reports.main(rest)
+            return compare.main([*compare.LOCUST_DEFAULTS, *rest])
         case ["setup" | "bench", *_] as arguments:
             return bench.main(arguments)
         case ["-h" | "--help"]:

@@ -9,7 +9,7 @@ from loadtest.cluster import Cluster
 from loadtest.results import Failure, Measurement
 from loadtest.servers import VARD, Server
 
-Suite = Literal["v3", "json", "v2", "slow-v3", "slow-v2", "locust", "commands", "startup"]
+Suite = Literal["v3", "json", "v2", "slow-v3", "slow-v2", "locust", "commands", "data", "startup"]
 
 MAIN_SYNC_MS = 2.0
 """The main results add this to each sync, which is typical of a cloud's network disks."""
@@ -42,6 +42,15 @@ def with_sync_ms(sync_ms: float, rows: Iterable[Row]) -> tuple[Row, ...]:
 
 
 @dataclass(frozen=True)
+class LocustOptions:
+    """The size of each run of Locust, and the directory for its own reports, if any."""
+
+    users: int = 100
+    members: int = 3
+    reports: Path | None = None
+
+
+@dataclass(frozen=True)
 class Bench:
     """Measures one server in one round.
 
@@ -53,6 +62,7 @@ class Bench:
     seconds: float
     data: Path | None = None
     sync_ms: float = 0.0
+    locust: LocustOptions = field(default_factory=LocustOptions)
     _clusters: list[Cluster] = field(default_factory=list, init=False, compare=False)
 
     @property

@@ -1,7 +1,7 @@
-"""Draws the ratios of the v3 rows as one SVG bar chart, on a logarithmic scale."""
+"""Draws the ratios of a suite's rows as one SVG bar chart, on a logarithmic scale."""
 
 import math
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from html import escape
 from typing import NamedTuple
 
@@ -42,23 +42,18 @@ def draw(reference: str, subject: str, bars: Sequence[Bar]) -> str:
         "Right of the line, vard_http is better by this factor."
         " Grey means no clear difference. The scale is logarithmic, and ends at 8."
     )
-    parts = [f'<text x="16" y="48">{legend}</text>']
-    for index, bar in enumerate(bars):
-        panel, row = divmod(index, rows_per_panel)
-        parts.extend(_bar(bar, panel * _PANEL_WIDTH_PX, _TOP_PX + row * _ROW_PX))
-    return svg(heading, width, height, parts)
-
-
-def svg(heading: str, width: int, height: int, elements: Iterable[str]) -> str:
-    """Returns an SVG file with a heading and a background, for light and dark pages."""
     parts = [
         f'<svg xmlns="http://www.w3.org/2000/svg" role="img" viewBox="0 0 {width} {height}">',
         f"<title>{escape(heading)}</title>",
         _STYLE,
         f'<rect class="paper" width="{width}" height="{height}" rx="8"/>',
         f'<text class="heading" x="16" y="28">{escape(heading)}</text>',
+        f'<text x="16" y="48">{legend}</text>',
     ]
-    return "\n".join([*parts, *elements, "</svg>\n"])
+    for index, bar in enumerate(bars):
+        panel, row = divmod(index, rows_per_panel)
+        parts.extend(_bar(bar, panel * _PANEL_WIDTH_PX, _TOP_PX + row * _ROW_PX))
+    return "\n".join([*parts, "</svg>\n"])
 
 
 def _bar(bar: Bar, left: int, top: int) -> Iterator[str]:

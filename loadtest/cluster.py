@@ -98,11 +98,11 @@ class Member:
                 preexec_fn=die_with(os.getpid()),
             )
 
-    def kill(self) -> None:
-        """Sends SIGKILL to the process group, without waiting."""
+    def kill(self, signal_number: int = signal.SIGKILL) -> None:
+        """Sends a signal to the process group, without waiting."""
         if self.alive:
             with suppress(ProcessLookupError):
-                os.killpg(self.pid, signal.SIGKILL)
+                os.killpg(self.pid, signal_number)
 
     def wait_for_exit(self) -> None:
         if self._process is not None:
@@ -157,7 +157,7 @@ class Cluster:
             for member in self.members:
                 member.peer_url = link_to(member.peer_port)
         self._flags = [
-            _initial_cluster(self.members),
+            self.initial_cluster_flag,
             f"--initial-cluster-token={self._directory.name}",
             *(_tls_flags(certificates, client_cert_auth) if certificates else ()),
             *flags,
@@ -179,11 +179,22 @@ class Cluster:
     def addresses(self) -> list[tuple[str, int]]:
         return [("127.0.0.1", member.port) for member in self.members]
 
-    def restart(self, timeout_seconds: float = START_TIMEOUT_SECONDS) -> float:
-        """Kills and starts all members. Returns the seconds until all are healthy."""
+    @property
+    def initial_cluster_flag(self) -> str:
+        return "--initial-cluster=" + ",".join(f"{m.name}={m.peer_url}" for m in self.members)
+
+    def restart(
+        self, timeout_seconds: float = START_TIMEOUT_SECONDS, server: Server | None = None
+    ) -> float:
+        """Kills and starts all members, as `server` if given. Returns the seconds until healthy."""
         self._kill()
+        self._server = server or self._server
         self._start(timeout_seconds)
         return self.start_seconds
+
+    def stop(self) -> None:
+        """Shuts all members down as an operator would, and keeps their data."""
+        self._kill(signal.SIGTERM)
 
     def add_learner(self) -> Member:
         """Adds and starts an empty member without waiting for it. The cluster must not use TLS."""
@@ -191,7 +202,7 @@ class Cluster:
         body = json.dumps({"peerURLs": [learner.peer_url], "isLearner": True})
         request_ok(self.members[0].port, "POST", "/v3/cluster/member/add", body)
         self.members.append(learner)
-        flags = [_initial_cluster(self.members), "--initial-cluster-state=existing"]
+        flags = [self.initial_cluster_flag, "--initial-cluster-state=existing"]
         learner.start(self._server, [*self._flags, *flags])
         return learner
 
@@ -231,9 +242,9 @@ class Cluster:
                 time.sleep(_POLL_SECONDS)
         self.start_seconds = time.monotonic() - began
 
-    def _kill(self) -> None:
+    def _kill(self, signal_number: int = signal.SIGKILL) -> None:
         for member in self.members:
-            member.kill()
+            member.kill(signal_number)
         for member in self.members:
             member.wait_for_exit()
 
@@ -245,10 +256,6 @@ def clean_environment() -> dict[str, str]:
         for name, value in os.environ.items()
         if not name.startswith("ETCD") and not name.lower().endswith("_proxy")
     }
-
-
-def _initial_cluster(members: Sequence[Member]) -> str:
-    return "--initial-cluster=" + ",".join(f"{each.name}={each.peer_url}" for each in members)
 
 
 def _tls_flags(certificates: Path, client_cert_auth: bool) -> list[str]:

@@ -23,9 +23,9 @@ from pathlib import Path
 import msgspec
 
 from loadtest import machine, page, procfs, report, servers, wrk
-from loadtest.case import MAIN_SYNC_MS, Bench, Group, Row, Suite, Turns
+from loadtest.case import MAIN_SYNC_MS, Bench, Group, LocustOptions, Row, Suite, Turns
 from loadtest.cases import GROUPS, UnknownRow, choose
-from loadtest.cases.mix import require_locust
+from loadtest.cases.locust_users import require_locust
 from loadtest.options import delays_ms, positive_float, positive_int
 from loadtest.results import Failure, Measurement, Results, Run
 from loadtest.servers import VARD, Server, ServerMissing
@@ -36,6 +36,12 @@ from loadtest.workloads import workloads
 # All errors of measurements in this package are RuntimeErrors.
 _FAILURES = (OSError, RuntimeError)
 _INTERRUPTED_STATUS = 130
+
+_V2_SUITES = frozenset({"v2", "slow-v2", "locust", "commands", "data"})
+"""Their reference needs the v2 API."""
+
+LOCUST_DEFAULTS = ("--rows=locust", "--rounds=1", "--seconds=10", "--out=build/locust")
+"""`python -m loadtest locust` puts these before its own arguments."""
 
 
 @dataclass(frozen=True)
@@ -98,6 +104,10 @@ def main(arguments: Sequence[str] | None = None) -> int:
         if options.page:
             page.check_markers(options.page)
         suites = {group.suite for group in groups}
+        if suites <= _V2_SUITES:
+            options.v2_reference = options.v2_reference or options.reference
+        if _locust_sizes(options) and "locust" not in suites:
+            raise UnknownRow("--users and --members are for Locust's rows, and --rows has none")
         references = {suite: _references(suite, options) for suite in suites}
         _prepare_tools(suites)
         steps = list(plan(groups, references, options.rounds, options.sync_ms))
@@ -123,22 +133,26 @@ def _references(suite: Suite, options: argparse.Namespace) -> list[Server]:
     releases = [servers.release(version) for version in options.release]
     if options.no_reference:
         return releases
-    needs_v2 = suite in ("v2", "slow-v2", "locust", "commands")
-    commands = (options.v2_reference or ["etcd"]) if needs_v2 else options.reference
+    commands = (options.v2_reference or ["etcd"]) if suite in _V2_SUITES else options.reference
     references = [servers.reference(command) for command in commands]
     if len({each.name for each in references}) < len(references):
         raise ServerMissing("two references have the same version, which names them in the report")
     return [*(references or [servers.newest_etcd()]), *releases]
 
 
+def _locust_sizes(options: argparse.Namespace) -> dict[str, int]:
+    """Returns those of --users and --members that were given."""
+    return {name: size for name in ("users", "members") if (size := getattr(options, name))}
+
+
 def _prepare_tools(suites: set[Suite]) -> None:
     """Raises a RuntimeError at once if a load generator is missing, and not late in the run."""
     raise_file_limit()
-    if suites & {"v2", "json"}:
+    if suites & {"v2", "json", "data"}:
         wrk.require()
     if "locust" in suites:
         require_locust()
-    if suites & {"v3", "slow-v3", "slow-v2"}:
+    if suites & {"v3", "slow-v3", "slow-v2", "data"}:
         print("Building the v3 load generator", file=sys.stderr)
         workloads()
 
@@ -162,6 +176,7 @@ def _open_results(steps: Sequence[Step], options: argparse.Namespace) -> Results
     flags = [
         f"--rows {options.rows} --sync-ms {disks}",
         f"--rounds {options.rounds} --seconds {options.seconds:g}",
+        *(f"--{name} {size}" for name, size in _locust_sizes(options).items()),
         *(f"--release {version}" for version in options.release),
     ]
     results.runs.append(
@@ -193,13 +208,15 @@ def _run_step(step: Step, options: argparse.Namespace) -> list[Measurement | Fai
     """Lets the servers take turns, and returns a result for each row and server."""
     units = {row.name: row.unit for row in step.group.rows}
     outcomes = []
+    # Locust's own reports are too large for the manual.
+    locust = LocustOptions(**_locust_sizes(options), reports=None if options.page else options.out)
     began = time.monotonic()
     stolen_before = procfs.stolen_seconds()
     # Closing a server's turns stops its members, also after Ctrl-C in another server's turn.
     with ExitStack() as stack:
         waiting: deque[Turns] = deque()
         for server in step.servers:
-            bench = Bench(server, step.round, options.seconds, options.data, step.sync_ms)
+            bench = Bench(server, step.round, options.seconds, options.data, step.sync_ms, locust)
             waiting.append(stack.enter_context(closing(_turns(step, bench))))
         for result in _round_robin(waiting):
             outcomes.append(result)
@@ -242,7 +259,7 @@ def _turns(step: Step, bench: Bench) -> Turns:
 
 def _summary(result: Measurement | Failure, unit: str) -> str:
     if isinstance(result, Failure):
-        return f"FAILED: {result.reason}"
+        return f"FAILED: {report.printable(result.reason)}"
     parts = [
         f"{number(result.value)} {unit}",
         f"get {number(result.get_p90_ms)} ms" if result.get_p90_ms else "",
@@ -300,8 +317,11 @@ def _parser() -> argparse.ArgumentParser:
         "--v2-reference",
         action="append",
         metavar="COMMAND",
-        help="a server to compare v2 and Locust with; can be repeated; default: etcd",
+        help="a server to compare v2 and Locust with; can be repeated;"
+        " default: --reference if no row needs that for v3, and otherwise etcd",
     )
+    add("--users", type=positive_int, help=f"Locust's users; default: {LocustOptions.users}")
+    add("--members", type=positive_int, help=f"under Locust; default: {LocustOptions.members}")
     add(
         "--release",
         action="append",

@@ -1,6 +1,6 @@
 """This Locust file simulates realistic users of etcd's v2 API, and of v3's JSON gateway.
 
-`make bench-locust` runs it against both HTTP servers of vard_http and against etcd.
+`make bench-locust` runs it against vard_http and against etcd.
 
 With the web UI (http://localhost:8089):
 

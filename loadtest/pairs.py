@@ -5,7 +5,7 @@ directly after one another, so a drift in the machine's speed cancels out in the
 """
 
 import math
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 from statistics import median
 from typing import Literal, NamedTuple
@@ -16,11 +16,15 @@ from loadtest.stats import median_and_range, number
 LOWER_BOUND = "≥"
 UPPER_BOUND = "≤"
 
+SATURATED_PERCENT = 90
+"""If the load generator runs or waits for a core this share of the time, it may limit the rate."""
+
 LEGEND = (
     "The two servers ran one after the other in each round, which makes a pair.",
     "A ratio is the median of the pairs' ratios, with the lowest and the highest in parentheses.",
     "Each divides vard_http's figure by the other server's.",
     "A difference is clear if the same server is better in all pairs, and its figure is then bold.",
+    f"A rate with {LOWER_BOUND} may be limited by the load generator, and not by the server.",
 )
 """These sentences stand above every table of ratios."""
 
@@ -38,14 +42,14 @@ class Series(NamedTuple):
 class Comparison:
     """Holds each server's figures by round, and the ratio ours / theirs of each pair.
 
-    The figures of the side `limited` are lower bounds, because the load generator was saturated.
+    The figures of a side in `limited` are lower bounds, because the load generator was saturated.
     """
 
     ours: Mapping[int, float]
     theirs: Mapping[int, float]
     ratios: Sequence[float]
     more_is_better: bool
-    limited: Side | None = None
+    limited: Collection[Side] = ()
 
     @property
     def better(self) -> Side | None:
@@ -54,7 +58,7 @@ class Comparison:
         if larger not in ({"ours"}, {"theirs"}):
             return None
         we_are_larger = larger == {"ours"}
-        if self.limited == ("theirs" if we_are_larger else "ours"):
+        if ("theirs" if we_are_larger else "ours") in self.limited:
             return None  # The smaller figure may really be the larger one.
         return "ours" if we_are_larger == self.more_is_better else "theirs"
 
@@ -77,8 +81,8 @@ class Comparison:
         if not self.ratios:
             return ""
         text = _format(median(self.ratios))
-        if self.limited:
-            text = f"{LOWER_BOUND if self.limited == 'ours' else UPPER_BOUND} {text}"
+        if len(self.limited) == 1:
+            text = f"{LOWER_BOUND if 'ours' in self.limited else UPPER_BOUND} {text}"
         if len(self.ratios) > 1:
             text += f" ({_format(min(self.ratios))} to {_format(max(self.ratios))})"
         return text if self.better else f"{text}, no clear difference"
@@ -91,7 +95,7 @@ class Comparison:
         text = number(median(rounds.values()) if rounds else None)
         if side == self.better:
             text = f"**{text}**"
-        return f"{LOWER_BOUND} {text}" if side == self.limited else text
+        return f"{LOWER_BOUND} {text}" if side in self.limited else text
 
 
 def compare(
@@ -101,7 +105,6 @@ def compare(
     metric: Metric,
     *,
     more_is_better: bool = False,
-    limited: Side | None = None,
 ) -> Comparison:
     """Pairs the measurements of two series, which must be from the same disk."""
     our_figures, their_figures = (on_disk.by_round(*each, metric) for each in (ours, theirs))
@@ -111,7 +114,15 @@ def compare(
         for round, figure in our_figures.items()
         if round in their_figures and our_runs[round] == their_runs[round]
     ]
+    sides: dict[Side, Series] = {"ours": ours, "theirs": theirs}
+    limited = [side for side in sides if more_is_better and _is_limited(on_disk, sides[side])]
     return Comparison(our_figures, their_figures, ratios, more_is_better, limited)
+
+
+def _is_limited(on_disk: Results, series: Series) -> bool:
+    """Tells whether the load generator was saturated in any round."""
+    percents = on_disk.by_round(*series, lambda m: m.client_busy_percent)
+    return any(percent >= SATURATED_PERCENT for percent in percents.values())
 
 
 def _divide(ours: float, theirs: float) -> float:

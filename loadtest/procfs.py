@@ -36,6 +36,11 @@ def resident_mib(pid: int) -> float:
     return parse_memory(Path(f"/proc/{pid}/status").read_text(), "VmRSS")
 
 
+def peak_mib(pid: int) -> float:
+    """Returns the highest resident memory so far in MiB."""
+    return parse_memory(Path(f"/proc/{pid}/status").read_text(), "VmHWM")
+
+
 def group_mib(group: int, field: str) -> float:
     """Returns the sum of a memory field, such as VmRSS or VmHWM, over a process group, in MiB."""
     total = 0.0

@@ -22,13 +22,18 @@ from vard_http._util.formatting import pluralize
 RESULTS_FILE = "results.json"
 
 _REPORT_FILE = "report.md"
-_CHART = Path("images/speed.svg")
+_CHARTS: Mapping[Suite, tuple[str, Path]] = {
+    "locust": ("Locust", Path("images/locust.svg")),
+    "v3": ("v3", Path("images/speed.svg")),
+}
+"""Has the subject and the file of each suite's chart."""
 _TITLES: Mapping[Suite, str] = {
     "v3": "The v3 API",
     "json": "The JSON gateway of v3",
     "v2": "The v2 API",
-    "locust": "Simulated users",
+    "locust": "Locust",
     "commands": "Commands and client calls",
+    "data": "Migration and recovery",
     "startup": "Start-up",
 }
 _SLOW_DISK_TITLES: Mapping[Suite, str] = {
@@ -39,6 +44,11 @@ _MAX_MESSAGE_CHARACTERS = 200
 _LEGEND = "\n".join(pairs.LEGEND)
 
 SUMMARY_ROWS: Mapping[Suite, Mapping[str, str]] = {
+    "locust": {
+        "locust-v2-rate": "Locust's requests to `/v2/keys`",
+        "locust-v2-cpu": "The members' CPU time for one of them",
+        "locust-v3-rate": "Locust's requests to v3's JSON gateway",
+    },
     "v2": {
         "v2-get-64": "v2 GETs on 64 connections",
         "v2-get-app": "The same GETs, all through the aiohttp application",
@@ -89,16 +99,17 @@ The manual's page `docs/benchmarks/method.md` describes the method and the workl
 def write(results: Results, out: Path, manual_page: Path | None) -> Path:
     """Writes all tables to report.md in `out`, and returns that file.
 
-    The summary and the chart go into the manual's page. Without such a page, the report shows the
-    chart. Raises MarkersMissing or OSError.
+    The summary and the charts go into the manual's page. Without such a page, the report shows the
+    charts. Raises MarkersMissing or OSError.
     """
     target = out / _REPORT_FILE
-    chart_link = _save_chart(results, (manual_page or target).parent)
+    directory = (manual_page or target).parent
+    chart_links = _paragraphs(*(_save_chart(results, suite, directory) for suite in _CHARTS))
     setup = describe_setup(results)
     if manual_page:
-        page.insert(manual_page, _paragraphs(summary(results), setup, chart_link))
-    own_chart_link = "" if manual_page else chart_link
-    text = _paragraphs(_INTRODUCTION, _LEGEND, setup, own_chart_link, markdown(results))
+        page.insert(manual_page, _paragraphs(summary(results), setup, chart_links))
+    own_chart_links = "" if manual_page else chart_links
+    text = _paragraphs(_INTRODUCTION, _LEGEND, setup, own_chart_links, markdown(results))
     target.write_text(f"{text}\n", "utf-8")
     return target
 
@@ -107,15 +118,16 @@ def _paragraphs(*parts: str) -> str:
     return "\n\n".join(filter(None, parts))
 
 
-def _save_chart(results: Results, directory: Path) -> str:
+def _save_chart(results: Results, suite: Suite, directory: Path) -> str:
     """Saves the chart below a page's directory, and returns its Markdown, or "" without a chart."""
-    picture = draw_chart(results)
+    subject, file = _CHARTS[suite]
+    picture = draw_chart(results, suite)
     if picture is None:
         return ""
-    path = directory / _CHART
+    path = directory / file
     path.parent.mkdir(exist_ok=True)
     path.write_text(picture, "utf-8")
-    return f"![The v3 results of vard_http relative to etcd's]({_CHART})"
+    return f"![The {subject} results of vard_http relative to etcd's]({file})"
 
 
 def summary(results: Results) -> str:
@@ -131,7 +143,7 @@ def summary(results: Results) -> str:
         if measured := [row for row in rows if on_disk.servers({row.name})]:
             lines += [_summary_line(on_disk, row, etcd) for row in measured]
             comparison = f", beside {etcd}" if etcd else ""
-            notes.append(f"The {suite} rows were measured {_disk(sync_ms)}{comparison}.")
+            notes.append(f"The rows of `{suite}` were measured {_disk(sync_ms)}{comparison}.")
     return _paragraphs(_LEGEND, _table(lines, text_columns=2), "\n".join(notes)) if lines else ""
 
 
@@ -202,12 +214,12 @@ def markdown(results: Results) -> str:
     return "\n\n".join(parts)
 
 
-def draw_chart(results: Results) -> str | None:
-    """Returns the chart of the v3 rows against the newest reference, or None without any.
+def draw_chart(results: Results, suite: Suite = "v3") -> str | None:
+    """Returns the chart of a suite's rows against the newest reference, or None without any.
 
     All bars are from one disk: the main one, if it has any of these rows.
     """
-    rows = rows_of("v3")
+    rows = rows_of(suite)
     sync_ms = _main_disk(results, rows)
     results = results.on_disk(sync_ms)
     references = _references(results, rows)
@@ -221,7 +233,7 @@ def draw_chart(results: Results) -> str | None:
             label = f"{row.title} (p99)" if row.by_latency else row.title
             advantage = ratio if comparison.more_is_better else 1 / ratio
             bars.append(chart.Bar(label, advantage, is_clear=comparison.better is not None))
-    subject = f"v3 {_disk(sync_ms)}"
+    subject = f"{_CHARTS[suite][0]} {_disk(sync_ms)}"
     return chart.draw(references[0], subject, bars) if bars else None
 
 
@@ -381,9 +393,14 @@ def describe_problems(*measurements: Measurement) -> str:
     return ", ".join(parts)
 
 
+def printable(message: str) -> str:
+    """Replaces all control characters but line breaks, because a message may quote a server."""
+    return "".join(each if each.isprintable() or each == "\n" else " " for each in message)
+
+
 def _quoted(message: str) -> str:
     """Returns the start of a message as inline code that fits into a table's cell."""
-    line = " ".join(message.replace("`", "'").replace("|", "/").split())
+    line = " ".join(printable(message).replace("`", "'").replace("|", "/").split())
     return f"`{line[:_MAX_MESSAGE_CHARACTERS]}`"
 
 

@@ -6,6 +6,7 @@ from base64 import urlsafe_b64encode
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
 from functools import cache, partial
+from itertools import islice
 from urllib.parse import urlencode
 
 from loadtest.wrk import Request
@@ -35,6 +36,11 @@ class Keys:
 
     def listings(self) -> Iterator[Request]:
         return (Request("GET", self._directory(number)) for number in range(self.directories))
+
+    def listings_and_puts(self) -> Iterator[Request]:
+        """Yields a listing and a PUT for each directory."""
+        yield from self.listings()
+        yield from islice(self.puts(), self.directories)
 
     def _directory(self, number: int) -> str:
         root = f"/v2/keys/{self.name}"

@@ -13,7 +13,7 @@ from loadtest.workloads import WorkloadFailed, workloads
 KEYS = 400_000
 
 # With so many entries and snapshots, neither server keeps a log that a new member could replay.
-_LOAD_FLAGS = ("-value-bytes=2000", "-keys-per-txn=50")
+_KEYS_PER_TXN = 50
 _FLAGS = (f"--quota-backend-bytes={8 << 30}", "--snapshot-count=1000")
 
 _TIMEOUT_SECONDS = 300.0
@@ -25,12 +25,17 @@ _COUNT_ALL = json.dumps(
 """The range from a zero byte to a zero byte, here in base64, means all keys."""
 
 
+def fill_v3(cluster: Cluster, keys: int, *, value_bytes: int) -> None:
+    """Creates keys with random values. Raises WorkloadFailed."""
+    flags = [f"-new-keys={keys}", f"-value-bytes={value_bytes}", f"-keys-per-txn={_KEYS_PER_TXN}"]
+    result = workloads().run("sizing-fill", cluster, _TIMEOUT_SECONDS, flags)
+    if result.errors:
+        raise WorkloadFailed(result.first_error)
+
+
 def _run(bench: Bench, rows: Sequence[str]) -> Turns:
     with bench.cluster(size=1, flags=_FLAGS) as cluster:
-        flags = [f"-new-keys={KEYS}", *_LOAD_FLAGS]
-        result = workloads().run("sizing-fill", cluster, bench.seconds, flags)
-        if result.errors:
-            raise WorkloadFailed(result.first_error)
+        fill_v3(cluster, KEYS, value_bytes=2000)
         if "large-restart" in rows:
             yield bench.measurement("large-restart", cluster.restart(_TIMEOUT_SECONDS))
         if "large-join" in rows:

@@ -126,6 +126,13 @@ GROUPS = (
         _get("v2-single-get", "One member: GET of real values", REAL),
         _list("v2-list", "One member: listing of 100 small keys", LISTED),
         _list("v2-list-ttl", "One member: listing of 100 keys with TTLs", LISTED_WITH_TTLS),
+        _list(
+            "v2-list-changing",
+            "One member: listings and as many PUTs",
+            LISTED,
+            requests=Keys.listings_and_puts,
+            headers=FORM,
+        ),
         _put("v2-single-put", "One member: PUT of real values", REAL),
         _put("v2-put-1k", "One member: PUT of 1 KiB of JSON", KIB),
         _put("v2-put-100k", "One member: PUT of 100 KB of JSON", LARGE, connections=16),

@@ -1,6 +1,4 @@
-"""The parts of `make bench-locust`, whose command is loadtest/locust_reports.py.
+"""What runs inside Locust for the rows of cases/locust_users.py.
 
-plan.py lists what is measured, and measure.py runs Locust once. Inside Locust, capacity_users.py or
-loadtest/locustfile.py makes the load, and recorder.py records it. summary.py turns the results into
-tables, chart.py draws them, and output.py writes the page and the other files.
+capacity_users.py or loadtest/locustfile.py makes the load, and recorder.py records it.
 """

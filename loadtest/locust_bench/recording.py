@@ -1,4 +1,4 @@
-"""Defines what recorder.py, inside Locust, passes to measure.py."""
+"""Defines what recorder.py, inside Locust, passes to cases/locust_users.py."""
 
 import msgspec
 

@@ -12,7 +12,6 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import Final
 
-from loadtest.locust_bench.output import RESULTS_FILE as LOCUST_FILE
 from loadtest.report import RESULTS_FILE
 from vard_http import __version__
 
@@ -39,8 +38,7 @@ def discard_if_outdated(directory: Path, current: Cost) -> list[str]:
     else:
         reasons = [f"{path} is missing"]
     if reasons:
-        for name in (RESULTS_FILE, LOCUST_FILE):
-            (directory / name).unlink(missing_ok=True)
+        (directory / RESULTS_FILE).unlink(missing_ok=True)
         path.write_text(json.dumps(asdict(current), indent=1) + "\n")
     return reasons
 

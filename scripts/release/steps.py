@@ -13,7 +13,6 @@ from typing import Final
 
 from loadtest.case import MAIN_SYNC_MS
 from loadtest.cases import GROUPS, choose
-from loadtest.locust_bench.output import RESULTS_FILE as LOCUST_FILE
 from scripts.release.model import Part, Step
 from tests.e2e.kubernetes import __main__ as kubernetes
 from tests.e2e.kubernetes import loopback, programs
@@ -27,7 +26,7 @@ from vard_http import __version__
 SEEDS: Final = 200
 
 MAIN_ROWS: Final = (
-    "v2-cluster,v2-real,v2-single,"
+    "locust,v2-cluster,v2-real,v2-single,"
     "kubernetes,big,rows,apps,fan-out,flood-puts,large,slow-v3-follower"
 )
 """These groups and rows get five rounds of five seconds, because the manual shows them."""
@@ -133,8 +132,7 @@ def _benchmark_parts() -> list[Part]:
         f"--rows {FAST_DISK_ROWS} --sync-ms 0 --rounds 1",
     ]
     measurements = [Part(_make("bench-compare", f"{flags} --resume")) for flags in selections]
-    locust = Part(f"make docs/benchmarks/{LOCUST_FILE}")
-    return [Part(f"{count} && {discard}"), locust, *measurements]
+    return [Part(f"{count} && {discard}"), *measurements]
 
 
 STEPS: Final = (

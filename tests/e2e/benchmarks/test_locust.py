@@ -1,5 +1,6 @@
 """Runs Locust itself, against a real member and against a server that fails."""
 
+import csv
 import os
 import re
 import threading
@@ -8,56 +9,42 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 import msgspec
 import pytest
 
-from loadtest.cases.mix import LOCUSTFILE, aggregated, run_headless, run_locust
-from loadtest.cluster import V2_FLAGS, Cluster
-from loadtest.locust_bench.measure import measure
-from loadtest.locust_bench.plan import CAPACITY, LATENCY, Plan, Step, contenders
+from loadtest.case import Bench, LocustOptions
+from loadtest.cases.locust_users import GROUPS, LOCUSTFILES, RECORDER, run_headless
+from loadtest.cluster import V2_FLAGS, Cluster, StartFailed
 from loadtest.locust_bench.recording import Recording
-from loadtest.results import Failure, Measurement
 from loadtest.servers import VARD, Server
 
-AIOHTTP, BUILTIN, BROKEN = contenders(Server("broken", ("sh", "-c", "echo bad flag")))
-PLAN = Plan([AIOHTTP, BUILTIN], disks=[0], rounds=1, seconds=2, users=25, members=1)
+
+def measure(server, row, reports=None):
+    [group] = [group for group in GROUPS if row.startswith(group.name)]
+    bench = Bench(server, 1, 2, locust=LocustOptions(users=25, members=1, reports=reports))
+    return list(group.run(bench, [row]))
 
 
 @pytest.mark.parametrize(
-    ("api", "load", "contender", "names"),
+    ("row", "names"),
     [
-        ("v2", CAPACITY, AIOHTTP, {"v2 get", "v2 put"}),
-        ("v3", CAPACITY, BUILTIN, {"v3 get", "v3 put"}),
-        ("v2", LATENCY, BUILTIN, {"config: one", "lock: take"}),
-        ("v3", LATENCY, AIOHTTP, {"v3 object: get"}),
+        ("locust-v2-rate", {"v2 get", "v2 put"}),
+        ("locust-v3-cpu", {"v3 get", "v3 put"}),
+        ("locust-v2-p99", {"config: one", "lock: take"}),
+        ("locust-v3-p99", {"v3 object: get"}),
     ],
 )
-def test_a_run_measures_the_users_of_one_api(tmp_path, api, load, contender, names):
-    report = tmp_path / "report.html"
+def test_a_run_measures_the_users_of_one_api(tmp_path, row, names):
+    [result] = measure(VARD, row, tmp_path)
 
-    result, *_ = measure(PLAN, Step(1, 0, api, load, contender), report)
-
-    assert isinstance(result, Measurement), result
-    assert (result.server, result.errors, result.first_error) == (contender.name, 0, "")
-    assert min(result.value, result.p50_ms, result.cpu_us, result.client_busy_percent) > 0
+    assert (result.row, result.errors, result.first_error) == (row, 0, "")
+    assert min(result.value, result.p50_ms) > 0
+    [report] = tmp_path.glob("vard_http-*.html")
     reported = set(re.findall(r'"name": "([^"]+)"', report.read_text())) - {"Aggregated"}
     assert names <= reported
-    assert contender.name in report.read_text()
-    assert {name.startswith("v3") for name in reported} == {api == "v3"}
+    assert {name.startswith("v3") for name in reported} == {"v3" in row}
 
 
-def test_a_server_that_does_not_start_is_a_failure_with_its_log(tmp_path):
-    [result] = measure(PLAN, Step(1, 0, "v2", CAPACITY, BROKEN), tmp_path / "report.html")
-
-    assert isinstance(result, Failure)
-    assert "bad flag" in result.reason
-
-
-def test_the_mixed_users_call_both_apis(tmp_path):
-    with Cluster(VARD, 1, tmp_path, V2_FLAGS) as cluster:
-        total = run_locust(cluster.leader().port, 41, 2, tmp_path / "mix")
-
-    assert total["Failure Count"] == "0"
-    stats = (tmp_path / "mix_stats.csv").read_text()
-    assert "config: one" in stats
-    assert "v3 object: get" in stats
+def test_a_server_that_does_not_start_is_a_failure_with_its_log():
+    with pytest.raises(StartFailed, match="bad flag"):
+        measure(Server("broken", ("sh", "-c", "echo bad flag")), "locust-v2-rate")
 
 
 class FailingHandler(BaseHTTPRequestHandler):
@@ -89,7 +76,7 @@ def test_rejected_and_unanswered_requests_are_no_capacity(tmp_path):
         "--server-pids": str(os.getpid()),
         "--recording": str(path),
     }
-    files = [CAPACITY.locustfile, "loadtest/locust_bench/recorder.py"]
+    files = [LOCUSTFILES["capacity"], RECORDER]
     with FailingServer(("127.0.0.1", 0), FailingHandler) as server:
         threading.Thread(target=server.serve_forever).start()
         try:
@@ -103,12 +90,15 @@ def test_rejected_and_unanswered_requests_are_no_capacity(tmp_path):
     assert recording.first_error == "v3 put: ConnectionError('the server closed the connection')"
 
 
-def test_the_host_may_end_with_a_slash(tmp_path):
+def test_the_users_call_both_apis_of_a_host_that_ends_with_a_slash(tmp_path):
     with Cluster(VARD, 1, tmp_path, V2_FLAGS) as cluster:
         port = cluster.leader().port
         host = f"http://127.0.0.1:{port}/"
         options = {"--host": host, "--measure-seconds": "2", "--csv": str(tmp_path / "run")}
-        run_headless([LOCUSTFILE], port, 41, options)
+        run_headless([LOCUSTFILES["latency"]], port, 41, options)
 
-    total = aggregated((tmp_path / "run_stats.csv").read_text())
+    lines = csv.DictReader((tmp_path / "run_stats.csv").read_text().splitlines())
+    by_name = {line["Name"]: line for line in lines}
+    assert {"config: one", "v3 object: get"} <= by_name.keys()
+    total = by_name["Aggregated"]
     assert int(total["Request Count"]) > int(total["Failure Count"]) == 0

@@ -126,6 +126,18 @@ def test_v3_uses_all_references_and_v2_only_the_v2_reference(fakes, run):
     assert [server for _, server, _ in fakes.measured] == ["a", "vard_http", "b", "c", "vard_http"]
 
 
+def test_the_locust_command_compares_only_its_rows_with_the_given_reference(tmp_path, fakes):
+    flags = ["--reference=a", "--duration=5", "--users=7", "--sync-ms=2", f"--out={tmp_path}"]
+
+    assert compare.main([*compare.LOCUST_DEFAULTS, *flags]) == 0
+
+    rows = [row.name for row in cases.rows_of("locust")]
+    assert fakes.measured == [(row, server, 1) for row in rows for server in ("a", "vard_http")]
+    assert "--seconds 5 --users 7" in Results.load(tmp_path / "results.json").runs[0].flags
+    assert "(images/locust.svg)" in (tmp_path / "report.md").read_text()
+    assert "compared with a: Locust" in (tmp_path / "images/locust.svg").read_text()
+
+
 def test_vard_can_be_measured_alone(tmp_path, fakes, run):
     assert run("--rows=k8s", "--no-reference") == 0
 
@@ -258,6 +270,7 @@ def test_a_whole_run_puts_every_row_in_the_report_and_the_main_rows_on_the_page(
     [
         (["--rows=put-3"], "no such row: put-3"),
         ([f"--page={ROOT / 'LICENSE'}"], "needs the lines"),
+        (["--rows=k8s", "--users=5"], "are for Locust's rows"),
         (["--release=0.0.1"], "is not archived"),
         (["--reference=a", "--reference=a"], "the same version"),
     ],
@@ -269,12 +282,12 @@ def test_bad_options_are_rejected_before_any_measurement(fakes, run, capsys, fla
 
 
 def test_names_select_rows_groups_and_suites():
-    chosen = choose(["list", "auth", "locust"])
+    chosen = choose(["list", "auth", "json"])
 
     assert [[row.name for row in group.rows] for group in chosen] == [
         ["list"],
         ["auth-get", "auth-put"],
-        ["locust-mix"],
+        ["json-get-64", "json-put-64"],
     ]
     with pytest.raises(UnknownRow, match="put-3"):
         choose(["put-1", "put-3"])

@@ -8,11 +8,19 @@ from loadtest.pairs import Series, compare
 from loadtest.results import Measurement, Results
 
 
-def compared(ours, theirs, their_runs=None, **options):
+def compared(ours, theirs, their_runs=None, limited=(), **options):
     """Compares figures that are listed by round. None stands for a round that has failed."""
     runs = {"a": [1] * len(ours), "b": their_runs or [1] * len(theirs)}
+    busy = {"a": 90 if "ours" in limited else 89, "b": 90 if "theirs" in limited else 89}
     measurements = [
-        Measurement(row="r", server=server, round=round, run=runs[server][round], value=value)
+        Measurement(
+            row="r",
+            server=server,
+            round=round,
+            run=runs[server][round],
+            value=value,
+            client_busy_percent=busy[server],
+        )
         for server, values in (("a", ours), ("b", theirs))
         for round, value in enumerate(values)
         if value is not None
@@ -68,6 +76,7 @@ def test_measurements_from_different_runs_are_no_pair():
         (1, "ours", "≥ 1 / 2", "≥ 0.50, no clear difference"),
         (1, "theirs", "1 / ≥ **2**", "≤ 0.50"),
         (4, "theirs", "4 / ≥ 2", "≤ 2.00, no clear difference"),
+        (4, "ours and theirs", "≥ 4 / ≥ 2", "2.00, no clear difference"),
     ],
 )
 def test_a_lower_bound_is_never_shown_as_the_worse_rate(ours, limited, medians, ratio):

@@ -158,7 +158,7 @@ def test_a_slow_disk_has_both_latencies_and_the_share_of_failures():
 
 
 def test_the_reason_for_a_failure_stays_one_line_of_code():
-    results = Results(failures=[Failure(row="k8s", server="etcd", round=2, reason="`a`\n<b>|")])
+    results = Results(failures=[Failure(row="k8s", server="etcd", round=2, reason="`a`\n\x1b<b>|")])
 
     assert "| etcd | 1 round not measured: `'a' <b>/` |" in report.markdown(results)
 
@@ -176,7 +176,7 @@ def test_the_summary_has_five_columns_and_only_the_main_disk():
     assert "median of the pairs' ratios" in legend
     assert header == "| workload | unit | vard_http | etcd | ratio |"
     assert line.endswith("(`k8s`) | ops/s | **6** | 3 | 2.00 |")
-    assert note == "The v3 rows were measured with syncs of 2 ms, beside etcd."
+    assert note == "The rows of `v3` were measured with syncs of 2 ms, beside etcd."
 
 
 def test_the_summary_does_not_show_an_earlier_release_as_etcd():

@@ -2,7 +2,6 @@
 
 import pytest
 
-from loadtest.locust_bench.output import RESULTS_FILE as LOCUST_FILE
 from loadtest.report import RESULTS_FILE
 from scripts.release.figures import Cost, discard_if_outdated
 
@@ -11,10 +10,10 @@ def cost(put=1000, version="1.0.0"):
     return Cost(version, {"get": 500, "put": put})
 
 
-@pytest.fixture(params=[RESULTS_FILE, LOCUST_FILE])
-def results(request, tmp_path):
+@pytest.fixture
+def results(tmp_path):
     discard_if_outdated(tmp_path, cost())
-    path = tmp_path / request.param
+    path = tmp_path / RESULTS_FILE
     path.touch()
     return path
 
