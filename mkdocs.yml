@@ -85,7 +85,6 @@ nav:
       - Python classes: reference/python-classes.md
   - Benchmarks:
       - Main results: benchmarks/results.md
-      - Locust: benchmarks/locust.md
       - All results: benchmarks/report.md
       - Method: benchmarks/method.md
   - Internals:
