@@ -32,7 +32,7 @@ MEMBER_MISMATCH = "ignored streaming request; ID mismatch"
 """Start scripts look for these two texts of etcd's in the log."""
 
 TOO_OLD = (
-    "runs a release before 0.13, which cannot be in a cluster with this one: upgrade through 0.13,"
+    "runs a release before 0.14, which cannot be in a cluster with this one: upgrade through 0.14,"
     " or stop all members and upgrade them together"
 )
 """Follows the name of a member, in its own log and in those of its peers."""

@@ -152,7 +152,7 @@ class Report(msgspec.Struct, frozen=True):
     stored_entry: tuple[int, int] | None = None
     """The term and the index of the last entry on its disk."""
     version: str = ""
-    """Its release, if it has a directory. 0.13 omits this."""
+    """Its release, if it has a directory."""
     etcd_log: EtcdLog | None = None
     """It waits to start on these files of etcd."""
     origin: Mapping[str, str] = {}

@@ -3,7 +3,6 @@
 import asyncio
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import aclosing
-from http import HTTPStatus
 from ssl import SSLContext
 from typing import Final
 
@@ -22,7 +21,6 @@ from vard_http._rejoin.report import (
     Silence,
     responses,
 )
-from vard_http._replica.cluster.quorum_check import CHECK_CHANGE
 from vard_http._replica.peer_calls import (
     CallFailed,
     PeerMethod,
@@ -79,7 +77,7 @@ def _is_complete(reports: Reports) -> bool:
 async def _ask(client: HttpClient, url: str, query: Query) -> Report | NoReport:
     try:
         report = REPORTS.decode_reply(*await REPORTS.post(client, url, msgspec.json.encode(query)))
-        return TOO_OLD if await _is_too_old(client, url, report) else report
+        return TOO_OLD if _is_too_old(report) else report
     except Unsupported:
         return NoReport(f"status 404, so it is etcd or no member, or it {handshake.TOO_OLD}")
     except CallFailed as error:
@@ -88,16 +86,9 @@ async def _ask(client: HttpClient, url: str, query: Query) -> Report | NoReport:
         return NoReport(describe_error(error), _silence(error))
 
 
-async def _is_too_old(client: HttpClient, url: str, report: Report) -> bool:
-    """Returns whether the sender of a report runs a release before 0.13.
-
-    The handshakes and reports of 0.12 and 0.13 are equal, but only 0.13 has CHECK_CHANGE. It
-    rejects this query as invalid. A member without a directory serves neither, and takes no part.
-    """
-    if report.version or not (report.members or report.member_id):
-        return False
-    response, _ = await CHECK_CHANGE.post(client, url, b"null")
-    return response.status == HTTPStatus.NOT_FOUND
+def _is_too_old(report: Report) -> bool:
+    """Returns whether the sender has a directory but names no release, as none before 0.14 does."""
+    return bool(report.members or report.member_id) and not report.version
 
 
 def _silence(error: BaseException) -> Silence:

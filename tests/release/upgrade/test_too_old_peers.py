@@ -1,4 +1,4 @@
-"""A peer of a release before 0.13 takes no part in the cluster, and both sides are told why."""
+"""A peer of a release before 0.14 takes no part in the cluster, and both sides are told why."""
 
 import json
 import threading
@@ -18,7 +18,7 @@ from tests.harness.waiting import wait_until
 
 pytestmark = pytest.mark.ci
 
-ADVICE = "upgrade through 0.13, or stop all members and upgrade them together"
+ADVICE = "upgrade through 0.14, or stop all members and upgrade them together"
 
 
 def exchange(server, method, path, body=None, headers=None):
@@ -47,7 +47,7 @@ def shake_hands(sender, receiver, headers):
 
 
 class OldPeerPort(BaseHTTPRequestHandler):
-    """Responds like 0.12, which lacks /vard/members/check. Without a report, it is like 0.7."""
+    """Responds like 0.13, whose report has no version. Without a report, it is like 0.7."""
 
     report = None
 
@@ -88,7 +88,7 @@ def imitating(server, report):
             thread.join()
 
 
-def imitating_0_12(server):
+def imitating_0_13(server):
     report = report_of(server)
     del report["version"]
     return imitating(server, report)
@@ -102,11 +102,11 @@ def cluster():
         yield cluster
 
 
-def test_a_peer_of_0_12_is_rejected_until_its_upgrade(cluster):
+def test_a_peer_of_0_13_is_rejected_until_its_upgrade(cluster):
     first, _, old = cluster.servers
     before = members(first)
     headers = {"X-Vard-History": "{}", "X-Vard-Stream": "new"}
-    with imitating_0_12(old):
+    with imitating_0_13(old):
         wait_until(lambda: shake_hands(old, first, headers)[0] != 101, "a rejection")
         for _ in range(10):
             status, reason = shake_hands(old, first, headers)
@@ -127,7 +127,7 @@ def test_an_upgraded_peer_is_admitted_although_it_has_got_another_url_meanwhile(
     member = int(old.endpoint.member_id, 16)
     v3.post_v3(first, "cluster/member/update", ID=member, peerURLs=urls[1:])
     wait_converged(cluster.servers)
-    with imitating_0_12(old):
+    with imitating_0_13(old):
         for server in first, second:
             server.kill()
             server.spawn()
@@ -151,7 +151,7 @@ def test_a_peer_of_0_7_is_rejected_in_both_directions(cluster):
 @pytest.mark.parametrize("start", ["restart", "without data", "forced"])
 def test_a_member_among_old_ones_says_why_it_waits_and_founds_no_cluster(cluster, start):
     member, second, third = cluster.servers
-    with imitating_0_12(second), imitating_0_12(third):
+    with imitating_0_13(second), imitating_0_13(third):
         if start == "without data":
             wipe(member)
         else:
@@ -169,7 +169,7 @@ def test_a_member_among_old_ones_says_why_it_waits_and_founds_no_cluster(cluster
 
 def test_a_member_is_forced_once_the_old_ones_are_stopped(cluster):
     member, second, third = cluster.servers
-    with imitating_0_12(second), imitating_0_12(third):
+    with imitating_0_13(second), imitating_0_13(third):
         member.kill()
         member.extra_flags = ["--force-new-cluster"]
         member.spawn()
