@@ -45,7 +45,7 @@ from vard_http._command_line.spellings import connection_option
 from vard_http._command_line.words import is_given, reject_unused
 from vard_http._config import Config, ConfigError, load
 from vard_http._config.identity import format_id
-from vard_http._migration.online import import_online, move_v2, prepare_v2, require_no_v3_data
+from vard_http._migration.online import import_online
 from vard_http._migration.options import copy_options
 from vard_http._migration.sides import Choices, Side
 from vard_http._server.etcd_logs import choose_directory
@@ -58,7 +58,7 @@ from vard_http.client import Client
 _MEMBER_OPTIONS: Final = ("name", "initial_cluster_token", "peer_urls")
 """`restore` rejects these beside --config-file."""
 _ONLINE_IMPORT_OPTIONS: Final = (
-    *("follow", "hidden", "overwrite", "leave_out", "bump"),
+    *("hidden", "overwrite", "leave_out", "bump"),
     *options.connection_parameters("source_options"),
     *options.connection_parameters("target_options"),
 )
@@ -308,7 +308,6 @@ def _format_members(config: Config) -> str:
 @click.command("import")
 @click.option("--from", "source_url", metavar="URL", help="Client URL to read from.")
 @click.option("--to", "target_url", metavar="URL", help="Client URL to write to.")
-@click.option("--follow", is_flag=True, help="Do what `vard-http move` does, if v3 has no keys.")
 @copy_options
 @click.option(
     "--data-dir",
@@ -349,7 +348,6 @@ def import_(
     source_url: str | None,
     target_url: str | None,
     choices: Choices,
-    follow: bool,
     source_options: ConnectionOptions,
     target_options: ConnectionOptions,
     data_dirs: Sequence[Path],
@@ -370,11 +368,7 @@ def import_(
         reject_unused("with --from", *_OFFLINE_IMPORT_OPTIONS)
         source = Side.of(source_url, source_options)
         target = Side.of(target_url, target_options)
-        if follow:
-            require_no_v3_data(source, choices)
-            move_v2(prepare_v2(source, target, choices, follows=True))
-        else:
-            import_online(source, target, choices)
+        import_online(source, target, choices)
         return {}
     if data_dirs and into and not (source_url or target_url):
         reject_unused("with --data-dir", *_ONLINE_IMPORT_OPTIONS)

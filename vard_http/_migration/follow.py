@@ -1,4 +1,4 @@
-"""Keeps copying v2 keys as they change, for `import --follow` and `move`.
+"""Keeps copying v2 keys as they change, for `vard-http move`.
 
 Watches report only which paths have changed. The copier then reads and compares those paths, so a
 lost event costs a full comparison but never loses data.

@@ -105,19 +105,6 @@ def _admitted_to_v2(target: Side, as_v3_user: Side) -> Side:
     return target
 
 
-def require_no_v3_data(source: Side, choices: Choices) -> None:
-    """Raises TransferError if a copy of v2's keys would leave v3 keys behind."""
-    if "v3" in choices.leave_out:
-        return
-    with suppress(Refused):
-        if source.v3 is None or not any(source.v3.all_keys()):
-            return
-    raise TransferError(
-        f"{source.url} has v3 keys, or refuses to list them, and only v2 keys can be followed: copy"
-        " them without --follow or with a standby, and give --leave-out v3"
-    )
-
-
 def _has_v3_data(server: V3Server) -> bool:
     return server.is_authenticated or any(server.all_keys())
 

@@ -321,13 +321,13 @@ def test_changes_to_the_source_during_an_import_are_copied(server: Server, targe
     assert tree(target) == tree(server)
 
 
-def test_follow_preserves_writes_that_migrated_clients_made_to_the_target(
+def test_a_move_preserves_writes_that_migrated_clients_made_to_the_target(
     server: Server, target: Server
 ) -> None:
     for key in ("changed", "deleted", "moved", "deleted by its client", "d/x"):
         write(server, quote(key), "1")
     urls = ("--from", server.endpoint.client_url, "--to", target.endpoint.client_url)
-    with spawn("import", *urls, "--follow") as process:
+    with spawn("move", *urls) as process:
         try:
             assert process.stderr is not None
             assert any("in sync up to index" in line for line in process.stderr)

@@ -178,7 +178,6 @@ def test_an_import_raises_the_counters_once_and_they_survive_a_restart():
     with start_server("etcd") as etcd, start_server("vard") as target:
         write(etcd, "key", "1")
         revision = v3.put(etcd, "key", "1")
-        assert "--leave-out v3" in import_keys(etcd, target, "--follow", status=1)
         assert import_keys(etcd, target).count("raised") == 2
         assert "raised" not in import_keys(etcd, target)
         target.kill()
