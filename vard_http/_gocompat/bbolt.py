@@ -9,7 +9,7 @@ elements precede the keys and values that they point to. All numbers are little-
 """
 
 import struct
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import chain
 from typing import Final
 
@@ -71,11 +71,11 @@ class DatabaseWriter:
 
     def put(self, pairs: Iterable[tuple[bytes, bytes]]) -> None:
         """Appends key-value pairs, which must be sorted, to the current bucket."""
-        for key, value in pairs:
-            size = LeafElement.size + len(key) + len(value)
-            if self._leaf and self._leaf_bytes + size > PAGE_BYTES:
+        for pair in pairs:
+            size = LeafElement.size + len(pair[0]) + len(pair[1])
+            if self._leaf_bytes + size > PAGE_BYTES and self._leaf:
                 self._end_leaf()
-            self._leaf.append((key, value))
+            self._leaf.append(pair)
             self._leaf_bytes += size
 
     def end_bucket(self, name: bytes) -> None:
@@ -93,8 +93,10 @@ class DatabaseWriter:
 
     def finish(self) -> bytes:
         """Writes the list of buckets, and returns the two meta pages that start the file."""
-        root = self._leaf_page(sorted(self._buckets), IS_BUCKET)
-        free = self._page(_FREELIST, 0, ())
+        size = sum(LeafElement.size + len(name) + len(bucket) for name, bucket in self._buckets)
+        body = _leaf_body(sorted(self._buckets), IS_BUCKET)
+        root = self._page(LEAF, len(self._buckets), PageHead.size + size, body)
+        free = self._page(_FREELIST, 0, PageHead.size, ())
         pages = []
         for number in range(META_PAGES):
             meta = Meta.pack(MAGIC, VERSION, PAGE_BYTES, 0, root, 0, free, self._next_page, number)
@@ -105,9 +107,10 @@ class DatabaseWriter:
 
     def _end_leaf(self) -> None:
         pairs = self._leaf
+        page = self._page(LEAF, len(pairs), self._leaf_bytes, _leaf_body(pairs))
         self._leaf = []
         self._leaf_bytes = PageHead.size
-        self._add_child(0, pairs[0][0] if pairs else b"", self._leaf_page(pairs))
+        self._add_child(0, pairs[0][0] if pairs else b"", page)
 
     def _add_child(self, level: int, key: bytes, page: int) -> None:
         """Adds a page to the unfinished branch of `level`.
@@ -136,28 +139,32 @@ class DatabaseWriter:
         for key, page in children:
             elements.append(BranchElement.pack(position, len(key), page))
             position += len(key) - BranchElement.size
-        keys = [key for key, _ in children]
-        self._add_child(level + 1, keys[0], self._page(BRANCH, len(children), elements + keys))
-
-    def _leaf_page(self, pairs: Sequence[tuple[bytes, bytes]], flags: int = 0) -> int:
-        elements = []
-        # Each position is relative to its own element, and the data follows all elements.
-        position = len(pairs) * LeafElement.size
-        for key, value in pairs:
-            elements.append(LeafElement.pack(flags, position, len(key), len(value)))
-            position += len(key) + len(value) - LeafElement.size
-        return self._page(LEAF, len(pairs), [*chain(elements, *pairs)])
-
-    def _page(self, kind: int, count: int, body: Sequence[bytes]) -> int:
-        """Writes a page with as many overflow pages as `body` needs, and returns its number."""
-        number = self._next_page
+        body = elements + [key for key, _ in children]
         size = PageHead.size + sum(map(len, body))
+        self._add_child(level + 1, children[0][0], self._page(BRANCH, len(children), size, body))
+
+    def _page(self, kind: int, count: int, size: int, body: Iterable[bytes]) -> int:
+        """Writes a page with as many overflow pages as it needs, and returns its number.
+
+        `size` includes the head. The first pass does not read `body`.
+        """
+        number = self._next_page
         pages = -(-size // PAGE_BYTES)  # rounded up
         self._next_page += pages
         if self._write is not None:
             head = PageHead.pack(number, kind, count, pages - 1)
             self._write(b"".join([head, *body, bytes(pages * PAGE_BYTES - size)]))
         return number
+
+
+def _leaf_body(pairs: Sequence[tuple[bytes, bytes]], flags: int = 0) -> Iterator[bytes]:
+    """Yields the elements of a leaf page, and then its keys and values."""
+    # Each position is relative to its own element, and the data follows all elements.
+    position = len(pairs) * LeafElement.size
+    for key, value in pairs:
+        yield LeafElement.pack(flags, position, len(key), len(value))
+        position += len(key) + len(value) - LeafElement.size
+    yield b"".join(chain.from_iterable(pairs))
 
 
 def fnv(data: bytes) -> int:
