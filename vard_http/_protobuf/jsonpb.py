@@ -123,7 +123,7 @@ def from_json[M: Message](message: type[M], value: object, depth: int = MAX_DEPT
         item = given[rank]
         if field.name in values:
             continue
-        if field.name in message.ONEOF:
+        if values and field.name in message.ONEOF:
             values = {name: other for name, other in values.items() if name not in message.ONEOF}
         if not field.repeated:
             values[field.name] = _read(field.kind, message, item, depth)
@@ -151,9 +151,12 @@ def field_ranks(message: type[Message]) -> tuple[Sequence[Field], dict[str, int]
     return declared, ranks
 
 
+_is_message: Final = functools.cache(is_message)
+
+
 def _read(kind: Any, message: type[Message], value: object, depth: int) -> Any:
     """Converts one JSON value for a field of `message` that has this kind."""
-    if kind is not bytes and is_message(kind):
+    if _is_message(kind):
         return from_json(kind, value, depth - 1)
     if value is None:
         # null in an array is the zero value of the element type.
