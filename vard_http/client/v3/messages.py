@@ -157,15 +157,19 @@ def to_base64(data: bytes) -> str:
 
 
 def read_keys(kvs: Iterable[Mapping[str, Any]]) -> Iterator[KeyValue]:
-    """Decodes the key-value pairs of a response or an event."""
-    for kv in kvs:
-        yield KeyValue(
-            a2b_base64(kv["key"]),
-            a2b_base64(kv.get("value", "")),
-            int(kv.get("lease", 0)),
-            int(kv["mod_revision"]),
-            int(kv.get("create_revision", 0)),
-        )
+    """Decodes the key-value pairs of a response."""
+    return map(read_key, kvs)
+
+
+def read_key(kv: Mapping[str, Any]) -> KeyValue:
+    """Decodes one key-value pair of a response or an event."""
+    return KeyValue(
+        a2b_base64(kv["key"]),
+        a2b_base64(kv.get("value", "")),
+        int(kv.get("lease", 0)),
+        int(kv["mod_revision"]),
+        int(kv.get("create_revision", 0)),
+    )
 
 
 class LineSplitter:

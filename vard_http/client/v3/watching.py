@@ -23,7 +23,7 @@ from vard_http.client.v3.messages import (
     KeyValue,
     LineSplitter,
     Refused,
-    read_keys,
+    read_key,
     read_response,
     read_stream_message,
 )
@@ -198,12 +198,12 @@ class Watcher(BaseWatcher[Event]):
         self._member_id = header.member_id
         self._history.record_cluster(header)
         self._confirm_member()
-        for event in result.get("events", ()):
-            (kv,) = read_keys((event["kv"],))
-            self.queue.append(Event(kv, event.get("type") == "DELETE"))
-            self._history.record_event(kv, deleted=self.queue[-1].deleted)
-            if "prev_kv" in event:
-                (self.queue[-1].previous,) = read_keys((event["prev_kv"],))
+        for fields in result.get("events", ()):
+            event = Event(read_key(fields["kv"]), fields.get("type") == "DELETE")
+            if "prev_kv" in fields:
+                event.previous = read_key(fields["prev_kv"])
+            self.queue.append(event)
+            self._history.record_event(event.kv, deleted=event.deleted)
         is_progress_notification = not result.get("events") and not result.get("created")
         if is_progress_notification and not self.queue:
             self.after = max(self.after, header.revision)

@@ -112,7 +112,8 @@ def _print_changes(session: Session, events: Sequence[KeyEvent], *, with_keys: b
             write_lines(lines)
             lines.clear()
             print_event(session, event)
-    write_lines(lines)
+    if lines:
+        echo("\n".join(lines))
 
 
 def _format_change(event: KeyEvent, start_index: int) -> str:
