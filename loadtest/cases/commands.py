@@ -27,8 +27,11 @@ _KEYS_PER_TXN = 100
 _V2_EVENTS = 900
 """v2 keeps only its last 1,000 events."""
 
+_VARDCTL = "from vard_http.__main__ import ctl; raise SystemExit(ctl())"
+"""The installed `vardctl` does this. `python -m vard_http._vardctl` skips its set-up."""
+
 _PROGRAMS = {
-    "vardctl": f"{shlex.quote(sys.executable)} -m vard_http._vardctl",
+    "vardctl": shlex.join([sys.executable, "-c", _VARDCTL]),
     "etcdctl2": "env ETCDCTL_API=2 etcdctl",
     "etcdctl3": "env ETCDCTL_API=3 etcdctl",
     "script": f"{shlex.quote(sys.executable)} -m loadtest.scripts",

@@ -6,14 +6,12 @@ from typing import Final
 
 import click
 from click.core import ParameterSource
-from click.shell_completion import CompletionItem, get_completion_class
 
 from vard_http._vardctl.apis.backends import keyspace_of
 from vard_http._vardctl.contexts import resolve_options
 from vard_http._vardctl.goflags import GoCommand
 from vard_http._vardctl.output.console import echo
 from vard_http._vardctl.session import Session
-from vard_http._vardctl.shells import install_completers
 
 COMPLETION_TIMEOUT_SECONDS: Final = 1.0
 """Keeps an unreachable cluster from blocking the user's prompt."""
@@ -30,6 +28,10 @@ def completion(ctx: click.Context, shell: str) -> None:
     zsh:   source <(vardctl completion zsh)       in ~/.zshrc, after compinit
     fish:  vardctl completion fish | source       in ~/.config/fish/config.fish
     """
+    from click.shell_completion import get_completion_class  # Other commands do not need these.
+
+    from vard_http._vardctl.shells import install_completers
+
     install_completers()
     completion_class = get_completion_class(shell)
     assert completion_class is not None
@@ -39,9 +41,7 @@ def completion(ctx: click.Context, shell: str) -> None:
     )
 
 
-def complete_key(
-    ctx: click.Context, parameter: click.Parameter, incomplete: str
-) -> list[CompletionItem[str]]:
+def complete_key(ctx: click.Context, parameter: click.Parameter, incomplete: str) -> list[str]:
     """Returns the keys that start with `incomplete`, up to the next path segment.
 
     Only the first positional argument is a key. The result is empty if the cluster does not respond
@@ -65,4 +65,4 @@ def complete_key(
             if len(keys) == 1 and keys[0].endswith("/"):
                 # Shells add a space after a single match, so offer the directory's contents.
                 keys = keyspace.complete(keys[0]) or keys
-    return [CompletionItem(key) for key in keys if key.isprintable()]
+    return [key for key in keys if key.isprintable()]

@@ -4,16 +4,18 @@ from abc import ABC, abstractmethod
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from enum import Enum, auto
-from typing import ClassVar, Final, NamedTuple
+from typing import TYPE_CHECKING, ClassVar, Final, NamedTuple
 
-from vard_http._undo.plan import Past
 from vard_http._vardctl.apis.events import KeyEvent
 from vard_http._vardctl.output.console import ExitCode, command_error, echo_error
 from vard_http._vardctl.session import Session
 from vard_http.client import CompareFailed, KeyNotFound, NodeExists, NotDirectory, v3
 from vard_http.client._tree import Tree, text_of
-from vard_http.client.history import Change
 from vard_http.client.requests import raw
+
+if TYPE_CHECKING:
+    from vard_http._undo.plan import Past
+    from vard_http.client.history import Change
 
 CONFLICT_ERRORS: Final = (CompareFailed, KeyNotFound, NodeExists, v3.Conflict)
 """A conditional write raises one of these if another client has changed the key."""

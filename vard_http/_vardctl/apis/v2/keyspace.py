@@ -1,4 +1,7 @@
-"""`Keyspace` with the v2 API, sending the same requests as etcdctl."""
+"""`Keyspace` with the v2 API, sending the same requests as etcdctl.
+
+The history is imported on first use, so that `get` starts sooner.
+"""
 
 import time
 from collections.abc import Iterator
@@ -8,7 +11,6 @@ from functools import partial
 from http import HTTPStatus
 from typing import TYPE_CHECKING
 
-from vard_http._undo.plan import Past
 from vard_http._util.escapes import one_line
 from vard_http._vardctl.api import needs_api
 from vard_http._vardctl.apis.events import KeyEvent, Node
@@ -22,7 +24,6 @@ from vard_http._vardctl.apis.keyspace import (
     Scope,
 )
 from vard_http._vardctl.apis.recent_writes import QUERY_TIMEOUT_SECONDS, v3_history_hint
-from vard_http._vardctl.apis.times import read_past_at
 from vard_http._vardctl.apis.v2.watching import watch_events
 from vard_http._vardctl.output.console import (
     CommandError,
@@ -43,7 +44,6 @@ from vard_http.client import (
     Response,
     Result,
     RootReadOnly,
-    history,
     keys,
 )
 from vard_http.client._tree import REPLACEMENT_CHARACTER, path_of, text_of, tree_of
@@ -52,7 +52,9 @@ from vard_http.client.requests import Call, raw
 from vard_http.client.v3 import KeyValue
 
 if TYPE_CHECKING:
+    from vard_http._undo.plan import Past
     from vard_http._vardctl.apis.subtree import Subtree
+    from vard_http.client.history import Change
 
 
 class EmptyResponse(CommandError):
@@ -235,10 +237,14 @@ class V2Keyspace(Keyspace):
     def compare_and_delete(self, key: str, expected: KeyState) -> None:
         self._session.client.delete(self.normalize(key), prev_index=expected.index)
 
-    def changes(self, key: str, before: int | None) -> list[history.Change]:
+    def changes(self, key: str, before: int | None) -> list[Change]:
+        from vard_http.client import history
+
         return self._session.client.call(history.changes(self.path_for(key), before=before))
 
     def past(self, key: str, moment: Moment, scope: Scope = Scope.KEY) -> Past:
+        from vard_http._vardctl.apis.times import read_past_at
+
         if scope is Scope.PREFIX:
             raise needs_api(V3, "--prefix")
         path = self.normalize(key)
@@ -246,6 +252,8 @@ class V2Keyspace(Keyspace):
         return read_past_at(self._session.client.call, 2, raw(path), moment, read)
 
     def _read_past(self, path: str, moment: Moment) -> Past:
+        from vard_http.client import history
+
         call = history.past(
             path, revision=moment.revision, at=moment.at, partial=True, until=moment.until
         )

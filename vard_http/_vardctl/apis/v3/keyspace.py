@@ -1,7 +1,7 @@
 """`Keyspace` with the v3 API.
 
 Results and errors take the form that they have in v2, so that scripts can treat both APIs alike.
-All reads are sorted.
+All reads are sorted. The history is imported on first use, so that `get` starts sooner.
 """
 
 from bisect import bisect_left
@@ -9,9 +9,8 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from functools import partial
 from itertools import chain, islice
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
-from vard_http._undo.plan import Past
 from vard_http._util.formatting import printable_path
 from vard_http._vardctl.api import needs_api
 from vard_http._vardctl.apis.events import KeyEvent, Node
@@ -24,8 +23,6 @@ from vard_http._vardctl.apis.keyspace import (
     Outline,
     Scope,
 )
-from vard_http._vardctl.apis.times import read_past_at
-from vard_http._vardctl.apis.v3 import history
 from vard_http._vardctl.apis.v3.leases import LeaseTtls, format_lease
 from vard_http._vardctl.apis.v3.ranges import KeyRange, Snapshot, directory_of, is_in_subtree
 from vard_http._vardctl.output.console import CommandError, ExitCode, command_error
@@ -34,11 +31,14 @@ from vard_http._vardctl.session import V2
 from vard_http.client import ClientError, CompareFailed, KeyNotFound, NodeExists, OutcomeUnknown, v3
 from vard_http.client._error_texts import ErrorText
 from vard_http.client._tree import Tree, TreeEntry, text_of
-from vard_http.client.history import Change
 from vard_http.client.requests import raw
 from vard_http.client.v3._paging import Pager
 from vard_http.client.v3.keys import Page, commit, compare_mod_revision, put_operation
 from vard_http.client.v3.messages import PERMISSION_DENIED, read_keys, rpc_call, to_base64
+
+if TYPE_CHECKING:
+    from vard_http._undo.plan import Past
+    from vard_http.client.history import Change
 
 _MAX_COMPLETIONS: Final = 2000
 
@@ -246,9 +246,14 @@ class V3Keyspace(Keyspace):
         self._client.call(commit([compare_mod_revision(key, expected.index)], [delete]))
 
     def changes(self, key: str, before: int | None) -> list[Change]:
+        from vard_http._vardctl.apis.v3 import history
+
         return history.changes(self._client, _single_key(key), before)
 
     def past(self, key: str, moment: Moment, scope: Scope = Scope.KEY) -> Past:
+        from vard_http._vardctl.apis.times import read_past_at
+        from vard_http._vardctl.apis.v3 import history
+
         read = partial(history.past_of_subtree, self._client, raw(key), scope=scope)
         return read_past_at(self._client.call, 3, raw(key), moment, read)
 
