@@ -71,6 +71,8 @@ def _run(module: str, *, without: str = "", is_server: bool = False) -> int:
     gc.disable()
     with _hidden(without):
         command = importlib.import_module(module)
+        if is_server:  # Its objects last as long as the process, so they are frozen too.
+            importlib.import_module("vard_http._server.standalone")
     gc.freeze()
     gc.set_threshold(_OBJECTS_PER_COLLECTION)
     gc.enable()

@@ -13,7 +13,7 @@ from collections.abc import Iterator
 import msgspec
 
 from vard_http._backup.alarms import alarms_in
-from vard_http._backup.archive import Chunks, Content, first_v3_chunk
+from vard_http._backup.archive_content import Chunks, Content, first_v3_chunk
 from vard_http._backup.errors import TransferError
 from vard_http._protobuf.messages import AlarmType
 from vard_http._statemachine.appliers import chunk_kind, encode_chunk

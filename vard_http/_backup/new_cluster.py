@@ -13,7 +13,7 @@ from typing import Final
 
 import msgspec
 
-from vard_http._backup.archive import Content
+from vard_http._backup.archive_content import Content
 from vard_http._backup.errors import TransferError
 from vard_http._backup.etcd.apply_rules import Release
 from vard_http._backup.etcd.directory import EtcdDirectory, open_directory

@@ -4,7 +4,7 @@ A member's configuration keeps the --initial-cluster of its first start. After t
 or shrunk, the machines' files therefore differ, and would make several clusters of one backup.
 """
 
-from vard_http._backup.archive import Content
+from vard_http._backup.archive_content import Content
 from vard_http._backup.new_cluster import ClusterPlan
 from vard_http._util.shell import shell_word
 

@@ -10,7 +10,7 @@ from typing import Final
 
 import msgspec
 
-from vard_http._backup.archive import Content
+from vard_http._backup.archive_content import Content
 from vard_http._backup.errors import TransferError
 from vard_http._statemachine import ServerMachine, UnknownCommand, replay
 from vard_http._statemachine.appliers import chunk_kind, decode_chunk

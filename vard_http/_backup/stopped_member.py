@@ -5,7 +5,7 @@ from typing import Final, NamedTuple
 
 import bcrypt
 
-from vard_http._backup.archive import Content
+from vard_http._backup.archive_content import Content
 from vard_http._backup.errors import TransferError
 from vard_http._statemachine import ServerMachine, UnknownCommand, replay
 from vard_http._statemachine.mvcc.log.apply import V3Applier

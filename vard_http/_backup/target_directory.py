@@ -12,7 +12,6 @@ from typing import Final
 
 from vard_http._backup.errors import TransferError
 from vard_http._storage.lock import LOCK_FILE, locked_while_empty
-from vard_http._storage.opening import DATABASE
 from vard_http._storage.sql import require_sqlite
 from vard_http._storage.unfinished_restore import (
     UNFINISHED_RESTORE,
@@ -20,6 +19,7 @@ from vard_http._storage.unfinished_restore import (
     mark_restore,
     unmark_restore,
 )
+from vard_http._util.data_directory import DATABASE
 from vard_http._util.files import (
     SCRATCH_PATTERN,
     fsync_directory,

@@ -1,5 +1,6 @@
 """The commands `vard-http backup`, `salvage`, `restore` and `import`."""
 
+import math
 import sys
 from collections.abc import Sequence
 from contextlib import ExitStack
@@ -45,14 +46,10 @@ from vard_http._command_line.spellings import connection_option
 from vard_http._command_line.words import is_given, reject_unused
 from vard_http._config import Config, ConfigError, load
 from vard_http._config.identity import format_id
-from vard_http._migration.online import import_online
 from vard_http._migration.options import copy_options
 from vard_http._migration.sides import Choices, Side
-from vard_http._server.etcd_logs import choose_directory
 from vard_http._server.heap import tune_allocation
 from vard_http._statemachine.bump import clock_offset
-from vard_http._vardctl.main import session_for
-from vard_http._vardctl.output.console import CommandError
 from vard_http.client import Client
 
 _MEMBER_OPTIONS: Final = ("name", "initial_cluster_token", "peer_urls")
@@ -141,21 +138,24 @@ def backup(
 
 def connect(endpoints: str | None, context: str | None, connection: ConnectionOptions) -> Client:
     """Returns the client that vardctl would have with these options. Raises TransferError."""
+    from vard_http._vardctl.main import session_for  # `restore` starts sooner without these.
+    from vard_http._vardctl.output.console import CommandError
+
     login = connection.read_login()
     values = {
         "endpoints": endpoints,
         "context": context,
-        "user": login and f"{login.name}:{login.password}",
+        "username": login and f"{login.name}:{login.password}",
         "password": connection.password,
-        "cacert": connection.ca_file,
-        "cert": connection.cert_file,
-        "key": connection.key_file or connection.cert_file,
-        "insecure-skip-tls-verify": not connection.verifies_server,
-        "timeout": f"{options.REQUEST_TIMEOUT_SECONDS}s",
-        "total-timeout": "1h",
+        "ca_file": str(connection.ca_file or ""),
+        "cert_file": str(connection.cert_file or ""),
+        "key_file": str(connection.key_file or connection.cert_file or ""),
+        "insecure_skip_tls_verify": not connection.verifies_server,
+        "timeout": options.REQUEST_TIMEOUT_SECONDS,
+        "total_timeout": math.inf,
     }
     try:
-        return session_for([f"--{name}={value}" for name, value in values.items() if value]).client
+        return session_for(**{name: value for name, value in values.items() if value}).client
     except CommandError as error:
         raise TransferError(str(error).removeprefix("Error:  ")) from error
 
@@ -364,6 +364,10 @@ def import_(
     --from and --to copy from a running etcd into a running cluster. --data-dir and --into convert
     the directories of a stopped etcd; the options from --data-dir on apply only to that.
     """
+    # `restore` starts sooner without these.
+    from vard_http._migration.online import import_online
+    from vard_http._server.etcd_logs import choose_directory
+
     if source_url and target_url and not (data_dirs or into):
         reject_unused("with --from", *_OFFLINE_IMPORT_OPTIONS)
         source = Side.of(source_url, source_options)

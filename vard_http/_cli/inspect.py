@@ -27,8 +27,8 @@ from vard_http._command_line.words import reject_unused
 from vard_http._server.heap import tune_allocation
 from vard_http._storage import exists
 from vard_http._storage.export import export_tables
-from vard_http._storage.opening import DATABASE, is_in_data_directory
 from vard_http._util import terminal
+from vard_http._util.data_directory import DATABASE, is_in_data_directory
 from vard_http.client import Client
 
 type _Subject = Backup | StoppedMember | RunningMember

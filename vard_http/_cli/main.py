@@ -1,6 +1,6 @@
 """The `vard-http` command: it runs a subcommand, or else a member or a proxy.
 
-Subcommands and the proxy are imported only when they are used, so that a member starts sooner.
+Each of these is imported only when it is used, so that the others start sooner.
 The server's own flags have etcd's syntax and are parsed in _config/.
 """
 
@@ -23,7 +23,6 @@ from vard_http._replica import StartError
 from vard_http._server import process
 from vard_http._server.discovery.common import ClusterFull, DiscoveryError
 from vard_http._server.proxy import PROXY_DIRECTORY
-from vard_http._server.standalone import run_member
 from vard_http._statemachine import UnknownCommand
 from vard_http._storage import StorageError, StorageFailed, exists
 from vard_http._util.logger import Logger
@@ -157,6 +156,8 @@ async def _member_or_proxy(config: Config) -> signal.Signals | None:
 
     Raises the errors of `run_member` and `run_proxy`, and StartError if they disagree.
     """
+    from vard_http._server.standalone import run_member
+
     data_dir = Path(config.data_dir)
     was_member = exists(data_dir)
     was_proxy = (data_dir / PROXY_DIRECTORY).exists()

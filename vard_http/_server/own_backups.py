@@ -16,6 +16,7 @@ import click
 
 from vard_http._backup import TransferError
 from vard_http._backup.archive import SUFFIX, ArchiveReader
+from vard_http._backup.archive_content import decoding
 from vard_http._backup.continuous.pieces import FULL, parse_piece
 from vard_http._backup.locations import encryption
 from vard_http._backup.locations.address import locate, open_location
@@ -100,7 +101,7 @@ def _may_be_own(source: Source, series: _Series, config: Config, cluster_id: str
             reader = ArchiveReader(file, series.full_backup)
             if format_id(reader.header.cluster_id) == cluster_id:
                 return True
-            with reader.decoding():  # The members are in the v2 store, whose chunks have no kind.
+            with decoding(reader):  # The members are in the v2 store, whose chunks have no kind.
                 chunks = dropwhile(chunk_kind, reader.chunks())
                 machine.restore(takewhile(lambda chunk: not chunk_kind(chunk), chunks))
     except TransferError:

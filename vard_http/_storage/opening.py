@@ -1,6 +1,5 @@
 """Opens or creates a data directory, and checks that it belongs to this member."""
 
-import os
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -17,13 +16,13 @@ from vard_http._storage.lock import DirectoryLock
 from vard_http._storage.notes import NOTES
 from vard_http._storage.sql import require_sqlite
 from vard_http._storage.storage import Storage
+from vard_http._util.data_directory import DATABASE
 from vard_http._util.files import create_directory, is_present
 from vard_http.raft.messages import HardState
 
 if TYPE_CHECKING:
     from sqlite_utils import Migrations
 
-DATABASE = "vard.db"
 _INSERT_IDENTITY = "INSERT INTO identity VALUES (1, ?, ?, ?, ?)"
 
 
@@ -33,10 +32,6 @@ def exists(data_dir: Path) -> bool:
         return is_present(data_dir / DATABASE)
     except OSError as error:
         raise unusable(data_dir, error) from error
-
-
-def is_in_data_directory(path: Path) -> bool:
-    return any(os.path.exists(parent / DATABASE) for parent in path.resolve().parents)
 
 
 def require_database(data_dir: Path) -> None:

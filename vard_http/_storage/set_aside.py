@@ -11,7 +11,7 @@ from typing import Final
 from vard_http._storage.commit_record import COMMIT_RECORD
 from vard_http._storage.errors import SET_ASIDE, unusable
 from vard_http._storage.notes import NOTES
-from vard_http._storage.opening import DATABASE
+from vard_http._util.data_directory import DATABASE
 from vard_http._util.files import create_directory, fsync_directory, is_present
 
 DIRECTORY: Final = SET_ASIDE

@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import Any, Final
 
 import click
+from click.core import ParameterSource
 
 from vard_http import __version__
 from vard_http._command_line.json_output import JSON_HELP, only_json, write_json
@@ -386,10 +387,20 @@ def vardctl(ctx: click.Context, /, **_: Any) -> None:
     ctx.obj = Session(resolve_options(ctx))
 
 
-def session_for(flags: Sequence[str]) -> Session:
-    """Returns the session that vardctl would have with these global flags. Raises CommandError."""
+def session_for(**given: object) -> Session:
+    """Returns the session that vardctl would have if flags gave these fields of `Options`.
+
+    The others come from the environment and the context. Raises CommandError.
+    """
     _clean_environment()
-    return Session(resolve_options(vardctl.make_context("vardctl", list(flags))))
+    ctx = click.Context(vardctl, info_name="vardctl")
+    for option in vardctl.params:
+        if option.name in given:
+            ctx.params[option.name] = given[option.name]
+            ctx.set_parameter_source(option.name, ParameterSource.COMMANDLINE)
+        else:
+            option.handle_parse_result(ctx, {}, [])
+    return Session(resolve_options(ctx))
 
 
 def _clean_environment() -> None:

@@ -39,7 +39,7 @@ from tests.harness.servers.transfers import (
 )
 from tests.harness.timeouts import TIMEOUT_SECONDS
 from tests.harness.waiting import wait_until
-from vard_http._backup.archive import read_backup
+from vard_http._backup.archive_content import read_backup
 from vard_http._migration.execution import CONCURRENT_REQUESTS
 from vard_http._statemachine.v2 import Node
 from vard_http._util.files import SCRATCH_PATTERN

@@ -17,7 +17,7 @@ from tests.harness.clients.v2 import write
 from tests.harness.servers.processes import Server, start_server
 from tests.harness.servers.transfers import run
 from tests.harness.waiting import wait_until
-from vard_http._backup.archive import read_backup
+from vard_http._backup.archive_content import read_backup
 from vard_http._protobuf.messages import CompactionRequest, Headed, PutRequest
 from vard_http._statemachine import ServerMachine
 from vard_http._statemachine.mvcc.log.apply import V3Applier

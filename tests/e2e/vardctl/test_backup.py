@@ -10,7 +10,7 @@ from tests.harness.samples.backup_content import replayed, tree_json, unpack
 from tests.harness.servers.cluster import Cluster
 from tests.harness.servers.processes import Server, start_server
 from tests.harness.servers.transfers import only
-from vard_http._backup.archive import read_backup
+from vard_http._backup.archive_content import read_backup
 from vard_http._backup.stopped_member import read_member
 
 

@@ -14,7 +14,7 @@ from tests.harness.clients import v2, v3
 from tests.harness.clients.vardctl import run
 from tests.harness.servers.processes import Server, start_server
 from vard_http._backup import TransferError, subtree
-from vard_http._backup.archive import read_nodes
+from vard_http._backup.archive_content import read_nodes
 from vard_http._vardctl.apis.subtree import read_subtree
 from vard_http.client import Client
 from vard_http.client._tree import Tree, TreeEntry, move_subtree

@@ -10,7 +10,7 @@ from tests.harness.in_process.v2_store import NOW, SECOND
 from tests.harness.in_process.v3_rows import MemoryRows
 from tests.harness.samples.etcd_content import RECORDED, Observed
 from tests.harness.samples.etcd_files import written
-from vard_http._backup.archive import Content
+from vard_http._backup.archive_content import Content
 from vard_http._backup.etcd.directory import open_directory
 from vard_http._backup.etcd.files import EtcdFiles
 from vard_http._statemachine import ServerMachine

@@ -8,7 +8,7 @@ from sqlite3 import Connection
 
 import pytest
 
-from vard_http._backup.archive import Content
+from vard_http._backup.archive_content import Content
 from vard_http._backup.stopped_member import read_member
 from vard_http._statemachine.v2 import Store
 from vard_http._storage.database import Database

@@ -8,14 +8,8 @@ import pytest
 from tests.harness.in_process.v2_snapshots import dump
 from tests.harness.samples.backup_content import sample_content
 from vard_http._backup import TransferError
-from vard_http._backup.archive import (
-    MAGIC,
-    ArchiveReader,
-    Header,
-    read_backup,
-    save_verified,
-    write_archive,
-)
+from vard_http._backup.archive import MAGIC, ArchiveReader, Header, save_verified, write_archive
+from vard_http._backup.archive_content import read_backup
 
 HEADER = Header(1, 2, 3, 4, 5)
 

@@ -9,7 +9,8 @@ import pytest
 
 from tests.harness.in_process.v3_rows import MemoryRows
 from tests.harness.samples.backup_content import files, sample_content, unpack
-from vard_http._backup.archive import read_backup, write_archive
+from vard_http._backup.archive import write_archive
+from vard_http._backup.archive_content import read_backup
 from vard_http._backup.new_cluster import make_data_directory, plan_cluster
 from vard_http._cli.main import main
 from vard_http._protobuf.administration import AuthUserAddRequest, User, UserAddOptions

@@ -10,7 +10,7 @@ from tests.harness.in_process.v2_snapshots import digest
 from tests.harness.in_process.v2_store import NOW
 from tests.harness.samples.backup_content import sample_content, tree_json
 from vard_http._backup import TransferError
-from vard_http._backup.archive import Content
+from vard_http._backup.archive_content import Content
 from vard_http._backup.new_cluster import make_data_directory, plan_cluster
 from vard_http._backup.stopped_member import read_member
 from vard_http._statemachine.members import read_cluster

@@ -6,7 +6,8 @@ from tests.harness.in_process.v2_snapshots import dump
 from tests.harness.in_process.v2_store import NOW
 from tests.harness.samples.backup_content import sample_content
 from vard_http._backup import TransferError
-from vard_http._backup.archive import Header, read_nodes, write_archive
+from vard_http._backup.archive import Header, write_archive
+from vard_http._backup.archive_content import read_nodes
 from vard_http._statemachine.v2 import Store
 
 

@@ -12,7 +12,7 @@ import pytest
 from hypothesis import given, strategies
 
 from tests.harness.in_process.http_api import running_replica
-from vard_http._backup.archive import read_backup
+from vard_http._backup.archive_content import read_backup
 from vard_http._backup.endpoint import backup_parts
 from vard_http._backup.locations import local
 from vard_http._backup.locations.encryption import Recipients

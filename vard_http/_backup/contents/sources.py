@@ -36,8 +36,8 @@ from vard_http._storage.commit_record import read_record
 from vard_http._storage.history.store import SqliteKeyHistory
 from vard_http._storage.lock import locked_for_reading
 from vard_http._storage.notes import read_notes
-from vard_http._storage.opening import DATABASE
 from vard_http._storage.reading import open_copy
+from vard_http._util.data_directory import DATABASE
 from vard_http._util.files import scratch_directory
 from vard_http.client import Client
 

@@ -4,6 +4,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 from vard_http._backup.archive import ArchiveReader
+from vard_http._backup.archive_content import decoding
 from vard_http._backup.continuous.pieces import (
     FULL,
     Piece,
@@ -21,7 +22,7 @@ def open_full(source: Source, piece: Piece) -> Iterator[ArchiveReader]:
         found = (header.cluster_id, header.timeline, header.raft_index)
         if found != (piece.cluster_id, piece.timeline, piece.index):
             raise reader.damaged("its content does not match its name")
-        with reader.decoding():
+        with decoding(reader):
             yield reader
 
 

@@ -10,7 +10,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
 
-from vard_http._backup.archive import Content
+from vard_http._backup.archive_content import Content
 from vard_http._backup.errors import TransferError
 from vard_http._backup.etcd.apply_rules import ApplyRules, Release, possible_releases
 from vard_http._backup.etcd.database import (

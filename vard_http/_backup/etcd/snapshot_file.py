@@ -10,7 +10,7 @@ from typing import BinaryIO, Final
 
 import msgspec
 
-from vard_http._backup.archive import Chunks, Content
+from vard_http._backup.archive_content import Chunks, Content
 from vard_http._backup.errors import NoChecksum, TransferError
 from vard_http._backup.etcd.bbolt import DatabaseReader
 from vard_http._backup.etcd.database import (

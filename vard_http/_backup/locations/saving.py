@@ -4,6 +4,7 @@ import hashlib
 import os
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
+from itertools import chain
 from pathlib import Path
 from typing import NamedTuple
 
@@ -21,9 +22,8 @@ from vard_http._backup.locations.streams import as_file
 from vard_http._backup.locations.times import format_stamp
 from vard_http._backup.locations.transfer import Destination
 from vard_http._backup.status import progress_bar
-from vard_http._config.identity import format_id
-from vard_http._storage.opening import is_in_data_directory
 from vard_http._util import clocks
+from vard_http._util.data_directory import is_in_data_directory
 from vard_http._util.files import atomic_write
 
 
@@ -37,7 +37,7 @@ class Saved(NamedTuple):
         return {
             "file": self.address,
             "size": self.size,
-            "cluster": format_id(self.header.cluster_id),
+            "cluster": f"{self.header.cluster_id:x}",
             "revision": self.header.revision or None,
             "v2_index": self.header.etcd_index,
         }
@@ -46,7 +46,7 @@ class Saved(NamedTuple):
         header = self.header
         revision = f"revision {header.revision}, " if header.revision else ""
         return (
-            f"{self.address}: cluster {format_id(header.cluster_id)} at {revision}v2 index"
+            f"{self.address}: cluster {header.cluster_id:x} at {revision}v2 index"
             f" {header.etcd_index}, {self.size} bytes (Raft index {header.raft_index}, term"
             f" {header.raft_term})"
         )
@@ -86,10 +86,11 @@ def _is_new_prefix(address: str) -> bool:
 
 def save_backup(address: str, recipients: Recipients, parts: Iterable[bytes]) -> Saved:
     """Stores the file only if `parts` are a complete backup. Raises TransferError and OSError."""
+    remaining = iter(parts)
     received: list[bytes] = []
 
     def receive() -> Iterator[bytes]:
-        for part in parts:
+        for part in remaining:
             received.append(part)
             yield part
 
@@ -99,6 +100,11 @@ def save_backup(address: str, recipients: Recipients, parts: Iterable[bytes]) ->
             yield from received
             received.clear()
         yield from received
+
+    def unverified() -> Iterator[bytes]:
+        for part in chain(received, remaining):
+            advance(len(part))
+            yield part
 
     reader = ArchiveReader(as_file(receive()), "the received backup")
     with progress_bar("saving", reader.header.estimated_bytes or None) as advance:
@@ -110,8 +116,8 @@ def save_backup(address: str, recipients: Recipients, parts: Iterable[bytes]) ->
         if recipients.suffix:
             with atomic_write(path, inherits_owner=is_in_data_directory(path)) as file:
                 recipients.encrypt(verified(), file.write)
-        else:
-            save_verified(path, verified(), lambda size: None)
+        else:  # A plain file can be read again, which also verifies what was received.
+            save_verified(path, unverified(), lambda size: None)
     return Saved(address, reader.header, path.stat().st_size)
 
 

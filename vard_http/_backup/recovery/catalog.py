@@ -8,7 +8,8 @@ from itertools import pairwise, starmap
 from operator import attrgetter
 from typing import NamedTuple
 
-from vard_http._backup.archive import SUFFIX, ArchiveReader, revision_in
+from vard_http._backup.archive import SUFFIX, ArchiveReader
+from vard_http._backup.archive_content import decoding, revision_in
 from vard_http._backup.continuous.pieces import Piece, parse_piece
 from vard_http._backup.errors import NoBackups, TransferError
 from vard_http._backup.incarnation_tag import tag_of_timeline
@@ -173,7 +174,7 @@ def read_single(source: Source, file: StoredFile) -> Single:
     with source.open(file.name) as opened:
         reader = ArchiveReader(opened, source.location.path(file.name))
         header = reader.header
-        with reader.decoding():
+        with decoding(reader):
             revision = header.revision or revision_in(reader.chunks())
     return Single(
         header.time_ns or file_time(file),

@@ -7,6 +7,7 @@ import msgspec
 
 from vard_http._backup import archive
 from vard_http._backup.alarms import alarms_among
+from vard_http._backup.archive_content import decoding
 from vard_http._backup.continuous.pieces import (
     FULL,
     SEGMENT,
@@ -94,7 +95,7 @@ def _load_file(report: Report, source: Source, file: StoredFile) -> None:
                 source._replace(advance=advance).open(file.name) as opened,
             ):
                 reader = archive.ArchiveReader(opened, source.location.path(file.name))
-                with reader.decoding():
+                with decoding(reader):
                     replay.machine.restore(reader.chunks())
             report.cluster = format_id(reader.header.cluster_id)
             time_ns = reader.header.time_ns or time_ns

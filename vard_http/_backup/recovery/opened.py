@@ -5,7 +5,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import NamedTuple
 
-from vard_http._backup.archive import Content
+from vard_http._backup.archive_content import Content
 from vard_http._backup.locations.address import locate
 from vard_http._backup.locations.encryption import Identities
 from vard_http._backup.locations.transfer import Source

@@ -8,7 +8,7 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from vard_http._backup import archive
-from vard_http._backup.archive import Content
+from vard_http._backup.archive_content import Content, read_content
 from vard_http._backup.continuous import segment
 from vard_http._backup.continuous.pieces import Piece
 from vard_http._backup.errors import DamagedFile, TransferError
@@ -83,7 +83,7 @@ def read_file(
         source._replace(advance=advance).open(file.name) as opened,
     ):
         if opened.peek().startswith(archive.MAGIC):
-            return archive.read_content(opened, path, Spool(data_dir))
+            return read_content(opened, path, Spool(data_dir))
         if opened.peek().startswith(segment.MAGIC):
             raise TransferError(
                 f"{path} holds only changes; give its location, {source.location.path()}"

@@ -26,13 +26,14 @@ from vard_http._storage.history.store import SqliteKeyHistory
 from vard_http._storage.legacy import old_rows
 from vard_http._storage.lock import locked_for_reading
 from vard_http._storage.log import LogTable
-from vard_http._storage.opening import DATABASE, read_identity, require_database
+from vard_http._storage.opening import read_identity, require_database
 from vard_http._storage.revisions import SqliteRevisions, metadata_checksum
 from vard_http._storage.row_table import RowTable
 from vard_http._storage.salvage.pages import Pages
 from vard_http._storage.salvage.rebuild import Gaps, rebuild
 from vard_http._storage.sql import delete_rows
 from vard_http._storage.values import LargeValues
+from vard_http._util.data_directory import DATABASE
 from vard_http.raft.messages import Entry, HardState
 
 

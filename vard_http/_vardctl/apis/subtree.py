@@ -169,7 +169,9 @@ def _decode_unsorted(body: bytes, key: bytes) -> tuple[Iterator[Iterable[subtree
         if body.startswith(b"["):
             rows, index = subtree.decode(body)
         else:  # A member of 0.13 ignores the query, and sends a whole backup.
-            from vard_http._backup.archive import read_nodes  # This imports the whole server.
+            from vard_http._backup.archive_content import (
+                read_nodes,  # This imports the whole server.
+            )
 
             header, nodes = read_nodes(body, "the backup", key)
             rows = [(path, node.value, node.modified, node.expires) for path, node in nodes]

@@ -23,7 +23,7 @@ from tests.harness.in_process.stepped_member import TERM, SteppedMember, value_o
 from tests.harness.samples.backup_content import unpack
 from tests.harness.samples.storage import build_migrations
 from tests.harness.servers.processes import Endpoint
-from vard_http._backup.archive import read_backup
+from vard_http._backup.archive_content import read_backup
 from vard_http._backup.stopped_member import read_member
 from vard_http._cli import main as cli
 from vard_http._replica.disk.snapshot_receiver import SnapshotReceiver

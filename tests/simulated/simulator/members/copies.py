@@ -14,7 +14,7 @@ from tests.simulated.simulator.members.commands import new_path, run_command
 from tests.simulated.simulator.members.oracle.steps import Step
 from tests.simulated.simulator.model import v3
 from tests.simulated.simulator.system.disk import flip_a_bit, read_image, write_image
-from vard_http._backup.archive import read_backup
+from vard_http._backup.archive_content import read_backup
 from vard_http._backup.errors import TransferError
 from vard_http._backup.recovery.restore import read_snapshot_file
 from vard_http._protobuf import administration as admin

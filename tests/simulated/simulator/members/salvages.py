@@ -9,7 +9,7 @@ from tests.simulated.simulator.members.commands import new_path, save
 from tests.simulated.simulator.members.copies import image_of
 from tests.simulated.simulator.members.drills import check_content, require_all
 from tests.simulated.simulator.system.disk import flip_a_bit, write_image
-from vard_http._backup.archive import read_backup
+from vard_http._backup.archive_content import read_backup
 from vard_http._backup.errors import TransferError
 from vard_http._backup.salvage import salvage_member
 from vard_http._storage import StorageError

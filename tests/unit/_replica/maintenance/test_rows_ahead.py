@@ -16,7 +16,8 @@ from tests.harness.in_process.replicas import (
 from tests.harness.in_process.v3_rows import MemoryRows
 from tests.harness.waiting import until
 from tests.unit._api.v3.replicas import command_of, keys_of, put, stored_replica
-from vard_http._backup.archive import read_backup, write_archive
+from vard_http._backup.archive import write_archive
+from vard_http._backup.archive_content import read_backup
 from vard_http._backup.new_cluster import make_data_directory, plan_cluster
 from vard_http._backup.stopped_member import read_member
 from vard_http._protobuf.messages import PutRequest

@@ -102,7 +102,6 @@ def _download(session: Session, file: str, recipient_keys: Sequence[str]) -> Non
         save_backup,
         save_etcd_snapshot,
     )
-    from vard_http._migration.v3_server import V3Server
 
     recipients = Recipients(recipient_keys)
     address = file_address(file, recipients)
@@ -112,6 +111,8 @@ def _download(session: Session, file: str, recipient_keys: Sequence[str]) -> Non
         if address != file:  # A generated name would pass the snapshot off as one of our backups.
             reason = f"{error} A snapshot of etcd needs a file name, such as etcd.db."
             raise command_error(ExitCode.SERVER_ERROR, reason) from error
+        from vard_http._migration.v3_server import V3Server
+
         try:
             snapshot = V3Server(session.v3).snapshot(error.endpoint)
         except v3.V3Missing:

@@ -15,7 +15,7 @@ from tests.simulated.simulator.members.scenarios.scenario import BackupScenario
 from tests.simulated.simulator.members.scenarios.timelines import Recording, pieces_in
 from tests.simulated.simulator.members.script import suite
 from tests.simulated.simulator.system.disk import read_image, write_image
-from vard_http._backup.archive import read_backup
+from vard_http._backup.archive_content import read_backup
 from vard_http._backup.errors import TransferError
 from vard_http._util.units import NANOSECONDS_PER_SECOND
 

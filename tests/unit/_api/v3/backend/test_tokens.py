@@ -133,7 +133,7 @@ def test_a_key_for_another_method_is_rejected(
 
 @pytest.mark.ci
 def test_the_jwt_library_is_imported_only_when_configured() -> None:
-    script = "import sys, vard_http._cli.main; print('jwt' in sys.modules)"
+    script = "import sys, vard_http._server.standalone; print('jwt' in sys.modules)"
     assert subprocess.check_output([sys.executable, "-c", script]) == b"False\n"
 
 
