@@ -1,7 +1,9 @@
-"""Checks that a member does not import large libraries that it rarely needs."""
+"""Checks that a member and the commands do not import large parts that they rarely need."""
 
 import subprocess
 import sys
+
+import pytest
 
 PRINT_IMPORTED_MODULES = """
 import os, socket, sys, threading
@@ -47,3 +49,17 @@ def test_a_member_starts_without_the_libraries_of_optional_features(tmp_path):
     imported = subprocess.check_output(command, text=True).split()
     assert "vard_http._server.member" in imported
     assert UNNEEDED.intersection(imported) == set()
+
+
+@pytest.mark.parametrize(
+    ("modules", "unneeded"),
+    [
+        ("_vardctl.commands.cluster.backup _backup.locations.saving", "_statemachine _config"),
+        ("_cli.main _cli.group _cli.backup", "_server.member _vardctl"),
+    ],
+)
+def test_backup_and_restore_start_without_the_server(modules, unneeded):
+    names = ", ".join(f"vard_http.{name}" for name in modules.split())
+    command = [sys.executable, "-c", f"import sys, {names}; print(*sys.modules)"]
+    imported = subprocess.check_output(command, text=True).split()
+    assert [name for name in unneeded.split() if f"vard_http.{name}" in imported] == []

@@ -15,7 +15,6 @@ from typing import Any, Final
 import uvloop
 
 from vard_http._config import Config, ConfigError, InformationRequested, load
-from vard_http._config.log import setup as logs
 from vard_http._config.setting import verification_error
 from vard_http._gocompat.govalues import quote
 from vard_http._listener.tls import TlsError
@@ -117,6 +116,8 @@ def _without_etcdutl_spelling(argv: Sequence[str]) -> Sequence[str]:
 
 def serve(flags: Sequence[str], run: Callable[[Config], _Server], *, gateway: bool = False) -> int:
     """Runs a server with the configuration that `flags` give. Returns the exit status."""
+    from vard_http._config.log import setup as logs
+
     try:
         config = load(flags, os.environ, gateway=gateway)
     except InformationRequested as information:
