@@ -37,11 +37,12 @@ class MakeRun(Server):
 
 
 @needs_curl
-def test_aiohttp_serves_the_curl_command_of_the_readme():
-    (example,) = find_examples((ROOT / "README.md").read_text())
+def test_aiohttp_serves_the_curl_commands_of_the_readme():
+    put, get = find_examples((ROOT / "README.md").read_text())
     with MakeRun("vard") as server:
         server.start()
-        assert output_matches(example.output, run_example(example, server))
+        for example in (put, get):
+            assert output_matches(example.output, run_example(example, server))
         assert "server=aiohttp" in server.log()
         server.signal(signal.SIGINT)
         server.wait_end()
