@@ -69,12 +69,19 @@ SECTIONS: Final[Mapping[str, Mapping[str, str]]] = {
         "history": "commands.data.history:history",
         "diff": "commands.data.diff:diff",
         "undo": "commands.data.undo:undo",
-        "kubernetes": "commands.kubernetes.group:kubernetes",
+    },
+    "Monitoring": {
+        "status": "commands.monitoring.status:status",
+        "check": "commands.monitoring.check:check",
+        "top": "commands.monitoring.top:top",
+        "slow": "commands.monitoring.slow:slow",
+        "watchers": "commands.monitoring.watchers:watchers",
+        "du": "commands.monitoring.du:du",
+        "bench": "commands.monitoring.bench:bench",
     },
     "Cluster": {
         "cluster-health": "commands.cluster.cluster_health:cluster_health",
         "member": "commands.cluster.members:member",
-        "standby": "commands.cluster.standby:standby",
         "backup": "commands.cluster.backup:backup",
     },
     "Access": {
@@ -99,17 +106,14 @@ SECTIONS: Final[Mapping[str, Mapping[str, str]]] = {
         "compact": "commands.cluster.maintenance:compact",
         "defragment": "commands.cluster.maintenance:defragment",
     },
-    "Monitoring": {
-        "status": "commands.monitoring.status:status",
-        "check": "commands.monitoring.check:check",
-        "top": "commands.monitoring.top:top",
-        "slow": "commands.monitoring.slow:slow",
-        "watchers": "commands.monitoring.watchers:watchers",
-        "du": "commands.monitoring.du:du",
-        "bench": "commands.monitoring.bench:bench",
-    },
     "Shell": {"context": "contexts:context", "completion": "completion:completion"},
     "Manual": {"docs": "docs:docs"},
+    "Only if you run a standby, or go back to etcd while clients run": {
+        "standby": "commands.cluster.standby:standby",
+    },
+    "Only if the cluster is the store of Kubernetes": {
+        "kubernetes": "commands.kubernetes.group:kubernetes",
+    },
 }
 """Maps each heading of the help page to its commands, and each command to `module:attribute`."""
 
@@ -165,6 +169,11 @@ class LazyGroup(GoGroup):
         if cmd_name not in _COMMAND_LOCATIONS:
             return super().get_command(ctx, cmd_name)
         return _load_command(cmd_name)
+
+    def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        """Lists the commands before the options, which most users leave at their defaults."""
+        self.format_commands(ctx, formatter)
+        click.Command.format_options(self, ctx, formatter)
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         for heading, names in SECTIONS.items():

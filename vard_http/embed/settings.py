@@ -91,15 +91,6 @@ class Settings(TypedDict, total=False):
     discovery_cacert: str
     discovery_user: str
     discovery_password: str
-    standby_of: str | Sequence[str]
-    standby_cacert: str
-    standby_cert: str
-    standby_key: str
-    standby_user: str
-    standby_password: str
-    standby_source_quota_bytes: int
-    standby_throttle: bool
-    takeover_client_urls: str | Sequence[str]
     backup_dir: str | PathLike[str]
     backup_interval: str | timedelta
     backup_keep: int
@@ -159,3 +150,12 @@ class Settings(TypedDict, total=False):
     compact_hash_check_time: str | timedelta
     corrupt_check_time: str | timedelta
     force_new_cluster: bool
+    standby_of: str | Sequence[str]
+    standby_cacert: str
+    standby_cert: str
+    standby_key: str
+    standby_user: str
+    standby_password: str
+    standby_source_quota_bytes: int
+    standby_throttle: bool
+    takeover_client_urls: str | Sequence[str]
