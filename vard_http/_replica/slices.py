@@ -162,9 +162,19 @@ class _Queues:
         self._run()
         # Fetching only after the steps have used their rows bounds the memory that rows take.
         if self._ready:
-            self.add(_FETCHED, self._fetch)
+            self.add(_FETCHED, partial(self._fetch_after, taken))
         else:
-            self._fetch()
+            self._fetch_after(taken)
+
+    def _fetch_after(self, taken: list[tuple[Fetch, Step]]) -> None:
+        """Drops the rows that were left unused, and requests the next.
+
+        A read may have to wait for the clients' memory by the time that its rows arrive. No budget
+        would count them meanwhile, so it reads them again when it resumes.
+        """
+        for fetch, _ in taken:
+            fetch.kvs = None
+        self._fetch()
 
     def _run(self) -> None:
         if self.is_closed:

@@ -3,14 +3,16 @@
 import asyncio
 import itertools
 import json
+import tracemalloc
 
 import pytest
 
 from tests.harness.in_process.v3_api import run_loop
 from tests.harness.waiting import until
-from tests.simulated.fuzz.memory.calls import Call, put
-from tests.simulated.fuzz.memory.clients import Http1, Http2
-from tests.simulated.fuzz.memory.testbed import running
+from tests.simulated.fuzz.memory.calls import Call, get, put
+from tests.simulated.fuzz.memory.clients import Grpc, Http1, Http2
+from tests.simulated.fuzz.memory.testbed import VALUE_BYTES, running
+from vard_http._api.common.scans import flush_history
 from vard_http._api.v2 import delivery
 from vard_http._api.v2.listings.service import CACHE_SECONDS
 from vard_http._listener.memory import Reservation
@@ -252,3 +254,25 @@ async def test_idle_watches_keep_to_the_memory_limit_and_stop_no_write(tmp_path)
         assert 900 < [client.status for client in clients].count(200) <= 1024
         assert bed.member.memory.used_bytes < 1 << 20
         await bed.execute(put(b"large", bytes(500_000)))
+
+
+@pytest.mark.parametrize("protocol", [Http1, Grpc])
+async def test_ranges_that_wait_for_the_budget_hold_no_rows(tmp_path, protocol):
+    async with running(tmp_path, f"--memory-limit-bytes={16 << 20}") as bed:
+        # The first of these leave the cache, and have to be read from the disk.
+        for number in range(10):
+            await bed.execute(put(b"other/%d" % number, bytes(VALUE_BYTES)))
+        await flush_history(bed.member.replica)
+        readers = [bed.connect(protocol) for _ in range(100)]
+        for reader in readers:
+            reader.stop_reading()
+        tracemalloc.start()
+        try:
+            scan = get(b"other/", range_end=b"other0")
+            await asyncio.gather(*(reader.start(scan) for reader in readers))
+            await bed.settle()
+            held_bytes, _ = tracemalloc.get_traced_memory()
+        finally:
+            tracemalloc.stop()
+        assert bed.member.memory.congested
+        assert held_bytes < bed.member.memory.limit
