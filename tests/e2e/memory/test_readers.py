@@ -291,6 +291,8 @@ def all_at_once(*prefixes):
 
 SLOW_LISTINGS = Case((ReaderGroup("v2-listing", "slow", 6),), rounds=6, stay_seconds=0)
 MANY_LISTINGS = Case(tuple(ReaderGroup("v2-listing", pace, 48) for pace in PACES), 45_000, 20)
+HOLDERS_OF_OLD_VALUES = ("backup", "v2-listing", "v3-range-json")
+FULL_KEYS = Case(tuple(ReaderGroup(read, "slow", 6) for read in HOLDERS_OF_OLD_VALUES), keys=1080)
 
 
 @pytest.mark.parametrize(
@@ -298,6 +300,7 @@ MANY_LISTINGS = Case(tuple(ReaderGroup("v2-listing", pace, 48) for pace in PACES
     [
         pytest.param(SLOW_LISTINGS, id="slow-listings"),
         pytest.param(MANY_LISTINGS, id="many-listings"),
+        pytest.param(FULL_KEYS, id="full-keys"),
         pytest.param(all_at_once("v2-"), id="all-of-v2"),
         pytest.param(all_at_once("ui-"), id="all-of-the-ui"),
         pytest.param(all_at_once(""), id="everything"),
