@@ -156,7 +156,7 @@ def test_an_edit_that_begins_while_another_key_is_read_is_not_discarded_unasked(
     expect(field).to_have_value("unsaved")
 
 
-def test_a_running_rename_takes_no_more_clicks_and_reports_its_failure_anywhere(cluster, page):
+def test_a_running_rename_takes_no_more_clicks_and_esc_stops_it(cluster, page):
     put(cluster.leader(), "/running/a", "old")
     open_key(page, "/running")
     held = []
@@ -165,12 +165,17 @@ def test_a_running_rename_takes_no_more_clicks_and_reports_its_failure_anywhere(
     page.get_by_label("New name").fill("/ran")
     with page.expect_request("**/ui/v2/keys/ran/a*"):
         page.keyboard.press("Enter")
-    expect(page.locator("dialog button:enabled")).to_have_count(0)
-    page.keyboard.press("Escape")
-    expect(page.get_by_role("dialog")).to_have_count(0)
+    expect(page.locator("dialog button:enabled")).to_have_text(["Stop"])
+    for _ in range(3):  # A browser lets a page veto only the first request to close a dialog.
+        page.keyboard.press("Escape")
+    page.go_back()
+    expect(page.get_by_role("dialog")).to_contain_text("1 of 2 keys copied")
     put(cluster.leader(), "/running/a", "new")
     held[0].continue_()
-    expect(page.locator("#notices")).to_contain_text("Still at the old name: /running/a.")
+    expect(page.get_by_role("dialog")).to_contain_text("Still at the old name: /running/a.")
+    page.keyboard.press("Escape")
+    expect(page.get_by_role("dialog")).to_have_count(0)
+    expect(page.locator("#notices")).to_contain_text("You have stopped it. Still at the old name")
     assert value(cluster.leader(), "/running/a") == "new"
 
 

@@ -4,7 +4,7 @@
 import { Changes } from "./changes.js";
 import { Cluster, pageOf } from "./cluster.js";
 // `h(tag, attributes, ...children)` creates an HTML element.
-import { $, dialog, h, hasTypedDialog, notice, setText } from "./dom.js";
+import { $, dialog, h, hasDialogInUse, notice, setText } from "./dom.js";
 import { Events } from "./events.js";
 import { Feed } from "./feed.js";
 import { Keys } from "./keys.js";
@@ -12,9 +12,12 @@ import { Locks } from "./locks.js";
 import { onNavigation, record } from "./navigation.js";
 import { isActing } from "./outcome.js";
 import { Overview } from "./overview.js";
+import { isInProgress } from "./progress.js";
 import { resumeSession, signIn } from "./session.js";
 import { Storage } from "./storage.js";
 import { TopClients, Traffic } from "./traffic.js";
+import { offerUndoAgain } from "./undo.js";
+import { showUnfinished } from "./unfinished.js";
 import { V2Keys } from "./v2.js";
 import { V3Keys } from "./v3.js";
 
@@ -37,7 +40,7 @@ const SHORTCUTS = [
   ["r", "Toggle read-only mode"],
   ["p", "Pause or resume the events or the traffic"],
   ["t", "Colours"],
-  ["Esc", "Close a dialog, leave a field"],
+  ["Esc", "Close a dialog, stop its action, leave a field"],
   ["?", "Show this list"],
 ];
 
@@ -178,7 +181,7 @@ for (const view of VIEWS) {
 }
 onNavigation(mayLeave, followHash);
 window.addEventListener("beforeunload", (event) => {
-  if (hasEdit() || hasTypedDialog()) event.preventDefault();
+  if (hasEdit() || hasDialogInUse() || isInProgress()) event.preventDefault();
 });
 // The link's own fragment names no view.
 document.querySelector(".skip").addEventListener("click", (event) => {
@@ -295,7 +298,7 @@ const userName = () => cluster.user || cluster.certificate;
 // Loads the page again once a user has left, so that nothing remains of what that user could see.
 // It waits for an action to end, and for the user to save or discard what is typed.
 function reloadAfterUser() {
-  const isBusy = () => isActing() || hasEdit() || document.querySelector("dialog[open]");
+  const isBusy = () => isActing() || isInProgress() || hasEdit() || document.querySelector("dialog[open]");
   if (!cluster.hasFormerUser || document.body.hidden || isBusy()) return;
   document.body.hidden = true;
   location.reload();
@@ -342,7 +345,9 @@ setReadOnly(stored("read-only") === "true");
 choose("v2");
 followHash();
 cluster.start(() => resumeSession(cluster));
+offerUndoAgain(apis);
 cluster.ready.then(() => {
+  showUnfinished(cluster);
   const { used } = cluster;
   const servesV2 = cluster.view.status.v2;
   document.documentElement.classList.toggle("without-v2", !servesV2);

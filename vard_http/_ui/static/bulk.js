@@ -1,15 +1,19 @@
 // Previews and performs the writes of an action on many keys: a copy, an import or an undo.
 
+import { mapConcurrently } from "./concurrency.js";
 import { rendered } from "./diff.js";
 // `h(tag, attributes, ...children)` creates an HTML element.
 import { h } from "./dom.js";
 import { hex } from "./leases.js";
 import { Limit } from "./limit.js";
-import { integer, remainingSeconds } from "./measure.js";
+import { integer, plural, remainingSeconds } from "./measure.js";
 import { outcomeOf, sentence } from "./outcome.js";
+import { STOPPED } from "./progress.js";
 import { preview } from "./secrets.js";
 
 const MAX_CONCURRENT_WRITES = 8;
+// v3 checks these in one transaction, which may have 128 operations by default.
+const KEYS_PER_CHECK = 32;
 const PREVIEW_LINES = 100;
 
 // Returns one line of a preview, as a [sign, text] pair for diff.js.
@@ -47,15 +51,17 @@ export function ttlOf(api, node) {
   return secondsLeft === null ? null : Math.max(1, Math.round(secondsLeft));
 }
 
-// Calls `act` for each node until a result is not "ok", and returns a sentence about that one, or
-// null. Directories come first, in order and one at a time, because they may be nested.
-export async function forEachNode(api, nodes, act) {
+// Calls `act` for each node until a result is not "ok" or the user stops it, and returns a sentence
+// about that, or null. Directories come first, in order and one at a time, as they may be nested.
+export async function forEachNode(api, nodes, act, progress) {
   let problem = null;
   const work = async (queue) => {
     for (const node of queue) {
+      if (progress.isStopped) problem ??= STOPPED;
       if (problem) return;
       const { is, text } = await outcomeOf(() => act(node));
-      if (is !== "ok") problem ??= `${api.show(node.key)}: ${sentence(text)}`;
+      if (is === "ok") progress.advance();
+      else problem ??= `${api.show(node.key)}: ${sentence(text)}`;
     }
   };
   await work(nodes.filter(({ dir }) => dir));
@@ -64,16 +70,39 @@ export async function forEachNode(api, nodes, act) {
   return problem;
 }
 
+// Adds to the problem that has ended a phase of writes how many of them remain.
+export const withRemainder = (problem, { count, done, total }) =>
+  problem && `${problem} With ${count}, ${plural(total - done, "remains", "remain")}.`;
+
+// Calls `call` for each item as a phase before the first write of a key, and returns the results.
+export function prepareEach(items, call, progress, label) {
+  if (items.length) progress.begin(label, items.length);
+  return mapConcurrently(items, async (item) => {
+    progress.throwIfStopped();
+    const result = await call(item);
+    progress.advance();
+    return result;
+  });
+}
+
 // Returns the result of `api.subtree`. Throws if it lacks any key.
-export async function completeSubtree(api, key) {
-  const subtree = await api.subtree(key);
+export async function completeSubtree(api, key, progress) {
+  const subtree = await api.subtree(key, { progress });
+  progress?.throwIfStopped();
   if (subtree.omission) throw new Error(subtree.omission);
   return subtree;
 }
 
 // Throws unless the user may write all of the nodes, so that an action does not stop halfway.
-export async function requirePermission(api, nodes) {
+export async function requirePermission(api, nodes, progress) {
   const { auth, user } = api.cluster;
-  if (auth[api.name] && user !== "root" && !(await api.mayWrite(nodes.map(({ key }) => key))))
-    throw new Error("You may not write all of these keys; nothing was written.");
+  if (!auth[api.name] || user === "root") return;
+  progress.begin("keys checked for permission", nodes.length);
+  for (let at = 0; at < nodes.length; at += KEYS_PER_CHECK) {
+    progress.throwIfStopped();
+    const keys = nodes.slice(at, at + KEYS_PER_CHECK).map(({ key }) => key);
+    if (!(await api.mayWrite(keys)))
+      throw new Error("You may not write all of these keys; nothing was written.");
+    progress.advance(keys.length);
+  }
 }

@@ -1,7 +1,7 @@
 // Copies or renames a key, a v2 directory or a v3 folder. Nothing is overwritten, and a rename
 // deletes nothing until all is copied. An action that has stopped halfway can be repeated.
 
-import { completeSubtree, forEachNode, requirePermission, ttlOf } from "./bulk.js";
+import { completeSubtree, forEachNode, requirePermission, ttlOf, withRemainder } from "./bulk.js";
 // `h(tag, attributes, ...children)` creates an HTML element.
 import { button, buttons, dialog, h } from "./dom.js";
 import { directoryOf, isInSubtree, relocate } from "./dump.js";
@@ -9,15 +9,16 @@ import { NameField } from "./escapes.js";
 import { USE_KUBECTL, isOwned } from "./kubernetes.js";
 import { integer } from "./measure.js";
 import { describe, runAction } from "./outcome.js";
-import { noticeAfterReload } from "./session.js";
+import { writeMany } from "./unfinished.js";
 
+const MERGE = "Add to what exists there";
 const MAX_NAMED_KEYS = 5;
 const TTL_TOLERANCE_SECONDS = 2;
 
 // Returns { nodes, writable } for a node and all below it. A v3 key has nothing below it: other
 // keys merely begin with the same bytes.
-async function read(api, key, dir) {
-  if (api.isV2 || dir) return completeSubtree(api, key);
+async function read(api, key, dir, progress) {
+  if (api.isV2 || dir) return completeSubtree(api, key, progress);
   const { is, node, text } = await api.read(key);
   if (!node && is !== "missing") throw new Error(`${api.show(key)}: ${text}`);
   return { nodes: node ? [node] : [] };
@@ -34,9 +35,9 @@ const expiresSooner = (api, target, source) =>
 
 // Returns the `nodes` to copy, and the `copies` that do not exist yet. Whatever can be known to
 // fail throws here, before a write. With `merge`, the new name may be in use.
-async function plan(api, { key: from, dir }, to, { rename, merge }) {
+async function plan(api, { key: from, dir }, to, { rename, merge, progress }) {
   const isSingle = !api.isV2 && !dir;
-  const { nodes, writable = true } = await read(api, from, dir);
+  const { nodes, writable = true } = await read(api, from, dir, progress);
   if (!nodes.length) throw new Error(`${api.show(from)} no longer exists.`);
   if (nodes.some(isOwned)) throw new Error(USE_KUBECTL);
   if (rename && !writable) throw new Error(`You may not delete ${api.show(from)}.`);
@@ -48,7 +49,7 @@ async function plan(api, { key: from, dir }, to, { rename, merge }) {
   }));
   if (to === from || (rename && !isSingle && wanted.some(({ key }) => isInSubtree(key, from))))
     throw new Error("The new name must not be the old one, or lead to keys below it.");
-  const existing = new Map((await read(api, to, dir)).nodes.map((node) => [node.key, node]));
+  const existing = new Map((await read(api, to, dir, progress)).nodes.map((node) => [node.key, node]));
   if (existing.size && !merge) {
     const error = new Error(`${api.show(to)} already exists; nothing was written.`);
     throw Object.assign(error, { isTaken: true });
@@ -59,13 +60,14 @@ async function plan(api, { key: from, dir }, to, { rename, merge }) {
   if (brief) throw new Error(`${api.show(brief.key)} exists and expires sooner; nothing was written.`);
   // The root always exists.
   const copies = wanted.filter((copy) => !existing.has(copy.key) && !(copy.dir && copy.key === "/"));
-  await requirePermission(api, rename && !api.isV2 ? [...copies, ...nodes] : copies);
+  await requirePermission(api, rename && !api.isV2 ? [...copies, ...nodes] : copies, progress);
+  progress.throwIfStopped();
   return { nodes, copies };
 }
 
 // Deletes the nodes that have been copied, except those that another client has written to. Such a
 // key's outdated copy, from the map `created`, is deleted instead. Returns a problem, or null.
-async function deleteSources(api, nodes, created) {
+async function deleteSources(api, nodes, created, progress) {
   const deleteKey = async (node) => {
     const result = await api.remove(node);
     if (result.is !== "changed") return result;
@@ -81,7 +83,11 @@ async function deleteSources(api, nodes, created) {
   };
   const keys = nodes.filter(({ dir }) => !dir);
   const directories = nodes.filter(({ dir }) => dir).reverse();
-  return (await forEachNode(api, keys, deleteKey)) ?? forEachNode(api, directories, deleteIfEmpty);
+  progress.begin("keys deleted at the old name", nodes.length);
+  return (
+    (await forEachNode(api, keys, deleteKey, progress)) ??
+    forEachNode(api, directories, deleteIfEmpty, progress)
+  );
 }
 
 function describeRest(api, nodes) {
@@ -92,25 +98,28 @@ function describeRest(api, nodes) {
 }
 
 // Performs a plan. Returns what has been left undone, or null.
-async function perform(api, { key, dir }, { nodes, copies }, rename) {
+async function perform(api, { key, dir }, { nodes, copies }, { rename, progress }) {
   const created = new Map();
-  const problem = await forEachNode(api, copies, async (copy) => {
+  const create = async (copy) => {
     const result = await api.create(copy.key, copy);
     // An inferred result may be another client's equal key.
     if (result.is === "ok" && !result.isInferred) created.set(copy.source, result.node);
     return result;
-  });
-  if (problem) return `${problem} Nothing was deleted.`;
+  };
+  progress.begin("keys copied", copies.length);
+  const problem = await forEachNode(api, copies, create, progress);
+  if (problem) return `${withRemainder(problem, progress)} Nothing was deleted.`;
   if (!rename) return null;
-  const cause = (await deleteSources(api, nodes, created)) ?? "Another client has written meanwhile.";
+  const cause =
+    (await deleteSources(api, nodes, created, progress)) ?? "Another client has written meanwhile.";
   // Only the store knows what remains, because a client may have added keys.
   const rest = await read(api, key, dir).catch(() => null);
   if (!rest) return "All is copied, but it is not known what remains at the old name.";
   return rest.nodes.length ? `${cause} ${describeRest(api, rest.nodes)}` : null;
 }
 
-// Throws an Error for the user unless all is done. It has `isTaken` if a repetition needs `merge`,
-// and `isHalfway` if this action is the reason.
+// Throws an Error for the user unless all is done. If a repetition needs `merge`, it has `isTaken`,
+// or `isHalfway` if this action is the reason.
 async function transfer(api, node, to, options) {
   const found = await plan(api, node, to, options);
   if (options.rename && !api.isV2 && !node.dir && found.copies.length) {
@@ -118,16 +127,14 @@ async function transfer(api, node, to, options) {
     if (result.is !== "ok") throw new Error(describe("The rename", result)[0]);
     return;
   }
-  const rest = await perform(api, node, found, options.rename);
-  if (!rest) return;
-  const action = options.rename ? "rename" : "copy";
-  const error = new Error(`The ${action} is incomplete. ${rest} Repeat it to continue.`);
-  throw Object.assign(error, { isTaken: true, isHalfway: true });
+  const what = `The ${options.rename ? "rename" : "copy"} of ${api.show(node.key)} to ${api.show(to)}`;
+  const advice = `To continue, repeat it with "${MERGE}".`;
+  await writeMany(api, options.progress, { what, advice }, () => perform(api, node, found, options));
 }
 
 function form(api, node, close) {
   const merge = h("input", { type: "checkbox" });
-  const option = h("label", { class: "check", hidden: true }, merge, "Add to what exists there");
+  const option = h("label", { class: "check", hidden: true }, merge, MERGE);
   const name = new NameField(api, {
     id: "new-name",
     label: "New name",
@@ -139,15 +146,13 @@ function form(api, node, close) {
   const message = h("p", { class: "message bad", role: "alert" });
   const submit = (event, rename = true) => {
     event.preventDefault();
-    runAction(message, async () => {
+    runAction(message, async (progress) => {
       // In v2, a blank name would be read as the root.
       if (!name.input.value.trim()) throw new Error("Enter the new name.");
       const to = node.dir && !api.isV2 ? directoryOf(name.key) : name.key;
-      await transfer(api, node, to, { rename, merge: merge.checked }).catch((error) => {
-        option.hidden &&= !error.isTaken;
+      await transfer(api, node, to, { rename, merge: merge.checked, progress }).catch((error) => {
+        option.hidden &&= !error.isTaken && !error.isHalfway;
         merge.checked ||= Boolean(error.isHalfway);
-        if (error.isHalfway && api.cluster.hasFormerUser)
-          noticeAfterReload("The former user's copy or rename is incomplete.", "warn");
         throw error;
       });
       close(to);

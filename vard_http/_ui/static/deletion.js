@@ -49,7 +49,7 @@ function showDeleted(editor, { key, dir = false }, { isInferred, deleted, before
   if (isInferred) return editor.clear({ key, dir }, "Deleted, by this request or another.", "good");
   editor.clear({ key, dir }, deleted ? `Deleted ${plural(deleted, "key")}.` : "Deleted.", "good");
   const undo = async () => {
-    if (await showPointInTime(editor.api, key, before)) editor.go(key, true);
+    if (await showPointInTime(editor.api, key, { revision: before })) editor.go(key, true);
   };
   if (dir) editor.message.append(" ", button("Undo", "small writes", undo));
 }

@@ -116,8 +116,8 @@ export function dialog(title, build, { wide = false } = {}) {
   });
 }
 
-// Returns whether the user has typed something into a dialog that is open.
-export const hasTypedDialog = () => Boolean(document.querySelector("dialog[open].typed"));
+// Returns whether a dialog is open that the user has typed into, or whose action is running.
+export const hasDialogInUse = () => Boolean(document.querySelector("dialog[open]:is(.typed, .busy)"));
 
 // Returns a dialog's button row: "Cancel", followed by `more`.
 export const buttons = (close, ...more) =>
@@ -133,21 +133,23 @@ export const confirm = (title, paragraphs, action, { danger = true } = {}) =>
     ),
   ]);
 
-// Shows a banner at the top until it is closed or replaced by a notice with the same id.
+// Shows a banner at the top until it is replaced by a notice with the same id, or closed. Returns
+// its element, which dispatches "dismiss" when the user closes it.
 export function notice(id, text, kind = "info", ...more) {
   const old = document.getElementById(`notice-${id}`);
   if (!text) return old?.remove();
+  const dismiss = () => {
+    element.remove();
+    element.dispatchEvent(new Event("dismiss"));
+  };
   const element = h(
     "div",
     { id: `notice-${id}`, class: `notice ${kind}`, role: kind === "error" ? "alert" : null },
     h("span", {}, text, more),
-    h(
-      "button",
-      { class: "quiet icon", "aria-label": "Close", onclick: () => element.remove() },
-      "×",
-    ),
+    h("button", { class: "quiet icon", "aria-label": "Close", onclick: dismiss }, "×"),
   );
   if (old) old.replaceWith(element);
   else $("notices").append(element);
   if (kind === "info") setTimeout(() => element.remove(), 8000);
+  return element;
 }

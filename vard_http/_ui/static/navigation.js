@@ -1,6 +1,6 @@
 // Keeps the page's place in the URL fragment, so that Back, Forward and a reload return to it.
 
-import { hasTypedDialog } from "./dom.js";
+import { hasDialogInUse } from "./dom.js";
 
 let place = location.hash;
 
@@ -14,7 +14,7 @@ export function record(fragment, { replace = false } = {}) {
 // resolves to false. A browser cannot cancel that change, so the old fragment is then restored.
 export function onNavigation(mayLeave, follow) {
   window.addEventListener("hashchange", async () => {
-    if (hasTypedDialog()) return record(place);
+    if (hasDialogInUse()) return record(place);
     // A dialog belongs to the view that opened it.
     for (const dialog of document.querySelectorAll("dialog[open]")) dialog.close();
     if (!(await mayLeave())) return record(place);

@@ -4,7 +4,8 @@
 // - refused: "changed" (`node` is the current state), "missing", "forbidden" or "failed".
 // - "unknown": it may have been applied, or may still be.
 
-import { notice, setText } from "./dom.js";
+import { setText } from "./dom.js";
+import { Progress } from "./progress.js";
 import { noticeAfterReload, signIn } from "./session.js";
 
 let running = 0;
@@ -64,16 +65,32 @@ export const attempt = (cluster, { what, api }, send) =>
     return result;
   });
 
-// Runs a dialog's action with its controls disabled, because it can be neither repeated nor
-// cancelled. An error is shown in `message`, or as a notice if the dialog has been dismissed.
+// Runs `action(progress)` for a dialog, whose controls are disabled meanwhile. An error is shown in
+// `message`. The dialog cannot be dismissed, which would look as if that had cancelled the action:
+// Esc stops the action instead.
 export async function runAction(message, action) {
   const focused = document.activeElement;
-  const controls = message.closest("dialog").querySelectorAll(":enabled");
-  for (const control of controls) control.disabled = true;
+  const dialog = message.closest("dialog");
+  const controls = dialog.querySelectorAll(":enabled");
+  const progress = new Progress();
+  const stopOnEscape = (event) => {
+    if (event.key !== "Escape") return;
+    event.preventDefault();
+    progress.stop();
+  };
+  const setBusy = (isBusy) => {
+    for (const control of controls) control.disabled = isBusy;
+    dialog.classList.toggle("busy", isBusy);
+    dialog.setAttribute("closedby", isBusy ? "none" : "closerequest");
+  };
+  setBusy(true);
   setText(message, "");
-  const { text } = await outcomeOf(() => action().then(() => ({})));
-  if (text && message.isConnected) setText(message, text);
-  else if (text) notice("action", text, "error");
-  for (const control of controls) control.disabled = false;
+  message.before(progress.element);
+  // With its controls disabled, the dialog may not have the focus.
+  document.addEventListener("keydown", stopOnEscape);
+  const { text } = await outcomeOf(() => progress.run(action).then(() => ({})));
+  document.removeEventListener("keydown", stopOnEscape);
+  setText(message, text ?? "");
+  setBusy(false);
   focused.focus();
 }

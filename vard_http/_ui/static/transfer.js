@@ -1,7 +1,15 @@
 // Exports and imports keys. No key is overwritten before the user has seen the change.
 
-import { completeSubtree, forEachNode, line, listed, requirePermission, ttlOf } from "./bulk.js";
-import { mapConcurrently } from "./concurrency.js";
+import {
+  completeSubtree,
+  forEachNode,
+  line,
+  listed,
+  prepareEach,
+  requirePermission,
+  ttlOf,
+  withRemainder,
+} from "./bulk.js";
 // `h(tag, attributes, ...children)` creates an HTML element.
 import { buttons, dialog, h, notice, setText } from "./dom.js";
 import { parseDump, relocate, rootOf, writeDump } from "./dump.js";
@@ -9,14 +17,16 @@ import { NameField } from "./escapes.js";
 import { isOwned } from "./kubernetes.js";
 import { integer, plural, remainingSeconds } from "./measure.js";
 import { runAction } from "./outcome.js";
+import { Progress } from "./progress.js";
+import { writeMany } from "./unfinished.js";
 
 const PREVIEW_DELAY_MS = 250;
 // TTLs count down and are rounded, so two that differ by no more than this are the same.
 const TTL_TOLERANCE_SECONDS = 5;
 
 // Reads a v2 directory and everything in it as a dump.
-async function dumpV2(v2, top) {
-  const nodes = (await completeSubtree(v2, top)).nodes.map((node) => ({
+async function dumpV2(v2, top, progress) {
+  const nodes = (await completeSubtree(v2, top, progress)).nodes.map((node) => ({
     key: node.key,
     dir: node.dir,
     bytes: node.raw,
@@ -28,25 +38,26 @@ async function dumpV2(v2, top) {
 // Reads the v3 keys with a prefix as a dump, with every key of one revision. The time that an ended
 // lease had left is unknown. As in `vardctl dump`, each of its keys gets the lease that it has now,
 // or none if it has none. A deleted key keeps the old one, with 1 s.
-async function dumpV3(v3, prefix) {
-  const { nodes: found, revision } = await completeSubtree(v3, prefix);
+async function dumpV3(v3, prefix, progress) {
+  const { nodes: found, revision } = await completeSubtree(v3, prefix, progress);
   const nodes = found.map((node) => ({ key: node.key, bytes: node.raw, lease: node.lease }));
-  const leases = await secondsOfLeases(v3, nodes);
+  const leases = await secondsOfLeases(v3, nodes, progress);
   const orphans = nodes.filter(({ lease }) => lease && !leases.has(lease));
   if (orphans.length) {
-    const current = new Map((await completeSubtree(v3, prefix)).nodes.map((node) => [node.key, node]));
+    const later = await completeSubtree(v3, prefix, progress);
+    const current = new Map(later.nodes.map((node) => [node.key, node]));
     for (const node of orphans) node.lease = (current.get(node.key) ?? node).lease;
-    const seconds = await secondsOfLeases(v3, orphans);
+    const seconds = await secondsOfLeases(v3, orphans, progress);
     for (const { lease } of orphans) if (lease) leases.set(lease, seconds.get(lease) ?? 1);
   }
   return { isV3: true, root: rootOf(prefix, nodes), nodes, leases, index: revision };
 }
 
 // Returns the seconds that the leases of these nodes have left, without those that have ended.
-async function secondsOfLeases(v3, nodes) {
+async function secondsOfLeases(v3, nodes, progress) {
   const ids = [...new Set(nodes.map(({ lease }) => lease))].filter(Boolean);
   return new Map(
-    (await mapConcurrently(ids, (ID) => v3.lease(ID)))
+    (await prepareEach(ids, (ID) => v3.lease(ID), progress, "leases read"))
       .filter(({ ended }) => !ended)
       .map((lease) => [lease.ID, Math.max(1, Math.round(remainingSeconds(lease, 0)))]),
   );
@@ -54,7 +65,11 @@ async function secondsOfLeases(v3, nodes) {
 
 // Downloads a v2 directory, or the v3 keys with a prefix, as a file that `vardctl load` reads.
 export async function exportFile(api, top) {
-  const dump = await (api.isV2 ? dumpV2 : dumpV3)(api, top);
+  const progress = new Progress();
+  const banner = notice("export", `Exporting ${api.show(top) || "all keys"}`, "running", progress.element);
+  const dump = await progress
+    .run(() => (api.isV2 ? dumpV2 : dumpV3)(api, top, progress))
+    .finally(() => banner.remove());
   const url = URL.createObjectURL(new Blob([writeDump(dump)], { type: "application/json" }));
   h("a", {
     href: url,
@@ -148,18 +163,17 @@ async function planImport(api, { root, nodes, taken }, to) {
 
 // Returns the nodes with leases that exist. As in `vardctl load`, a lease of the dump keeps its ID,
 // and v2 keys with the same TTL share a new lease.
-async function withLeases(v3, nodes, leases) {
+async function withLeases(v3, nodes, leases, progress) {
   const distinct = (name) => [...new Set(nodes.map((node) => node[name]))].filter(Boolean);
-  await mapConcurrently(distinct("lease"), (ID) => v3.grant(leases.get(ID), ID));
-  const byTtl = new Map(
-    await mapConcurrently(distinct("ttl"), async (seconds) => [seconds, await v3.grant(seconds)]),
-  );
+  const grantEach = (name, grant) => prepareEach(distinct(name), grant, progress, "leases granted");
+  await grantEach("lease", (ID) => v3.grant(leases.get(ID), ID));
+  const byTtl = new Map(await grantEach("ttl", async (seconds) => [seconds, await v3.grant(seconds)]));
   return nodes.map((node) => ({ ...node, lease: node.lease ?? byTtl.get(node.ttl) }));
 }
 
-// Writes the nodes of a plan. Throws an Error for the user.
-async function writeImport(api, nodes, leases) {
-  await requirePermission(api, nodes);
+// Writes the nodes of a plan for the subtree `top`. Throws an Error for the user.
+async function writeImport(api, { top, nodes, leases }, progress) {
+  await requirePermission(api, nodes, progress);
   const write = (node) => {
     const wanted = { ...node, ttl: node.lease ? "" : String(node.ttl ?? 0) };
     if (!node.old) return api.create(node.key, wanted);
@@ -172,9 +186,13 @@ async function writeImport(api, nodes, leases) {
     await api.grant(leases.get(node.lease) ?? node.ttl, node.lease);
     return write(node);
   };
-  const ready = api.isV2 ? nodes : await withLeases(api, nodes, leases);
-  const problem = await forEachNode(api, ready, api.isV2 ? write : writeWithLease);
-  if (problem) throw new Error(`The import is incomplete. ${problem}`);
+  const ready = api.isV2 ? nodes : await withLeases(api, nodes, leases, progress);
+  const what = `The import into ${api.show(top) || "all keys"}`;
+  await writeMany(api, progress, { what, advice: "To continue, import the file again." }, async () => {
+    progress.begin("keys imported", nodes.length);
+    const problem = await forEachNode(api, ready, api.isV2 ? write : writeWithLease, progress);
+    return withRemainder(problem, progress);
+  });
   notice("action", `Imported ${plural(nodes.length, "key")}.`);
 }
 
@@ -194,7 +212,7 @@ const showImport = (api, dump) =>
           timer = setTimeout(preview, PREVIEW_DELAY_MS);
         },
       });
-      const shownPlan = h("div", { class: "plan" });
+      const shownPlan = h("div", { class: "plan" }, h("p", { class: "dim" }, "Comparing…"));
       const message = h("p", { class: "message bad", role: "alert" });
       const add = h(
         "button",
@@ -228,9 +246,9 @@ const showImport = (api, dump) =>
       };
       const write = async (nodes) => {
         add.disabled = all.disabled = true;
-        await runAction(message, async () => {
+        await runAction(message, async (progress) => {
           try {
-            await writeImport(api, nodes, dump.leases);
+            await writeImport(api, { top: into.key, nodes, leases: dump.leases }, progress);
           } catch (error) {
             await preview();
             throw error;

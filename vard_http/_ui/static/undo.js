@@ -1,11 +1,12 @@
 // Shows and applies the plan that takes keys back to an earlier time. The server makes the plan.
 
-import { forEachNode, line, listed, requirePermission } from "./bulk.js";
+import { forEachNode, line, listed, requirePermission, withRemainder } from "./bulk.js";
 // `h(tag, attributes, ...children)` creates an HTML element.
-import { PLAIN, buttons, dialog, h, notice, setText } from "./dom.js";
+import { PLAIN, button, buttons, dialog, h, notice, setText } from "./dom.js";
 import { isOwned } from "./kubernetes.js";
 import { integer, plural } from "./measure.js";
 import { runAction } from "./outcome.js";
+import { onResume, writeMany } from "./unfinished.js";
 
 const USE_UNDELETE =
   "For deleted objects, `vardctl kubernetes undelete` is safer: it checks owners, addresses and volumes.";
@@ -73,19 +74,28 @@ export async function planUndo(api, key, query) {
 }
 
 // Throws an Error for the user. The TTLs of v2's directories go first, before they end, and then
-// the deletions, to make room for directories.
-async function applyWrites(api, writes) {
+// the deletions, to make room for directories. `again` has the arguments of `showPointInTime` that
+// lead to the rest.
+async function applyWrites(api, writes, again, progress) {
   const isTtl = ({ dir, now }) => dir && now;
   const deletions = writes.filter(({ wanted }) => !wanted);
   const puts = writes.filter((write) => write.wanted && !isTtl(write));
   const setTtl = ({ now, wanted }) => api.writeDirectory(now, wanted);
   const put = ({ key, now, wanted }) => (now ? api.write(now, wanted) : api.create(key, wanted));
-  await requirePermission(api, writes);
-  const problem =
-    (await forEachNode(api, writes.filter(isTtl), setTtl)) ??
-    (await forEachNode(api, deletions, ({ now }) => api.remove(now))) ??
-    (await forEachNode(api, puts, put));
-  if (problem) throw new Error(`The undo is incomplete. ${problem}`);
+  await requirePermission(api, writes, progress);
+  const action = {
+    what: `The undo of ${api.show(again.top) || "all keys"}`,
+    advice: "To continue, restore the same point in time again.",
+    resume: { kind: "undo", api: api.name, ...again },
+  };
+  await writeMany(api, progress, action, async () => {
+    progress.begin("keys restored", writes.length);
+    const problem =
+      (await forEachNode(api, writes.filter(isTtl), setTtl, progress)) ??
+      (await forEachNode(api, deletions, ({ now }) => api.remove(now), progress)) ??
+      (await forEachNode(api, puts, put, progress));
+    return withRemainder(problem, progress);
+  });
   notice("action", `Restored ${plural(writes.length, "key")}.`);
 }
 
@@ -116,14 +126,14 @@ function renderPlan(api, { writes, omissions }) {
 
 // Shows how a directory differed at an earlier time and offers to restore that state. Each key is
 // written only if it still matches the preview. Given the `revision` before a deletion, it begins
-// with the preview that undoes only that.
-export const showPointInTime = (api, top, revision) =>
+// with the preview that undoes only that, and given another `moment` with its preview.
+export const showPointInTime = (api, top, { revision, moment = revision } = {}) =>
   dialog(
     `${api.show(top) || "All keys"} at a point in time`,
     (close) => {
       const when = h("input", {
         id: "when",
-        value: revision ?? new Date(Date.now() - 600_000).toLocaleString("sv-SE"),
+        value: moment ?? new Date(Date.now() - 600_000).toLocaleString("sv-SE"),
         ...PLAIN,
         oninput: () => {
           back.disabled = true;
@@ -136,19 +146,31 @@ export const showPointInTime = (api, top, revision) =>
         { type: "button", class: "primary writes", disabled: true, onclick: () => write() },
         "Restore everything",
       );
-      let writes = [];
+      let [writes, again] = [[], null];
       const preview = async () => {
         const text = when.value.trim();
-        const all = await planUndo(api, top, { ...parseMoment(text), below: true });
+        const query = parseMoment(text);
+        const all = await planUndo(api, top, { ...query, below: true });
         if (text !== when.value.trim()) return;
         const found = text === String(revision) ? onlyDeleted(api, all) : all;
         writes = found.writes;
+        again = { top, revision, moment: query.then ?? new Date(query.at).toISOString() };
         plan.replaceChildren(...renderPlan(api, found));
         back.disabled = !writes.length;
       };
       const write = () => {
-        back.disabled = true; // After a failure, the plan is out of date.
-        return runAction(message, () => applyWrites(api, writes).then(() => close(true)));
+        back.disabled = true;
+        return runAction(message, async (progress) => {
+          try {
+            await applyWrites(api, writes, again, progress);
+          } catch (error) {
+            // The plan is out of date. A new one shows what remains.
+            plan.replaceChildren();
+            await preview().catch(() => null);
+            throw error;
+          }
+          close(true);
+        });
       };
       const submit = (event) => {
         event?.preventDefault();
@@ -161,7 +183,7 @@ export const showPointInTime = (api, top, revision) =>
           )
           .then((text) => setText(message, text));
       };
-      if (revision) submit();
+      if (moment) submit();
       return h(
         "form",
         { onsubmit: submit },
@@ -173,4 +195,10 @@ export const showPointInTime = (api, top, revision) =>
       );
     },
     { wide: true },
+  );
+
+// Gives the notice about an unfinished undo a button that previews the rest.
+export const offerUndoAgain = (apis) =>
+  onResume("undo", ({ api, top, ...when }) =>
+    button("Continue", "small writes", () => showPointInTime(apis[api], top, when)),
   );

@@ -183,7 +183,9 @@ export class V2Keys {
   // Returns { nodes, omission, writable } for a node and all its descendants, parents first. The
   // list is empty if the node does not exist. `omission` says why it is incomplete, if it is.
   // With `readable`, a user who may not read all of it gets the rest, and `partial` is true.
-  async subtree(key, { readable = false } = {}) {
+  // The request is a phase of `progress`, if it is given.
+  async subtree(key, { readable = false, progress } = {}) {
+    progress?.begin("listing read", 1);
     const query = `recursive=true&quorum=true${readable ? "&readable=true" : ""}`;
     const response = await this.cluster.request(treeUrl(key, query), {
       timeout: LONG_READ_TIMEOUT_MS,

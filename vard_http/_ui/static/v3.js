@@ -23,8 +23,6 @@ import { Watch } from "./watch.js";
 // These are gRPC status codes.
 const [INVALID, NOT_FOUND, DENIED, UNAUTHENTICATED] = [3, 5, 7, 16];
 const PAGE_SIZE = 200;
-// This is the default of --max-txn-ops.
-const MAX_TXN_OPERATIONS = 128;
 // A tree that could not be listed is tried again after this delay.
 const RETRY_DELAY_MS = 1000;
 const REPORT_TIMEOUT_MS = 30_000;
@@ -334,14 +332,17 @@ export class V3Keys {
   }
 
   // Returns { nodes, omission, revision } for all keys with a prefix, at one revision. `omission`
-  // says why the list is incomplete, if it is.
-  async subtree(prefix) {
+  // says why the list is incomplete, if it is. The pages are a phase of `progress`, if it is given.
+  async subtree(prefix, { progress } = {}) {
     const [first, end] = below(prefix);
     const nodes = [];
     let [page, omission] = [{ more: true, revision: 0 }, ""];
     while (page.more) {
       const start = nodes.length ? `${nodes.at(-1).key}\0` : first;
       page = await this.range([start, end], { limit: PAGE_SIZE, revision: page.revision });
+      if (!nodes.length) progress?.begin("keys read", page.count);
+      progress?.advance(page.nodes.length);
+      progress?.throwIfStopped();
       nodes.push(...page.nodes);
       if (page.isPartial) omission = "You may not read all of these keys.";
     }
@@ -419,14 +420,8 @@ export class V3Keys {
   // Returns whether the user may write all of these keys. A transaction needs the permissions for
   // both branches, and without a comparison it never executes `failure`.
   async mayWrite(keys) {
-    for (let at = 0; at < keys.length; at += MAX_TXN_OPERATIONS) {
-      const puts = keys
-        .slice(at, at + MAX_TXN_OPERATIONS)
-        .map((key) => ({ request_put: { key: btoa(key) } }));
-      if (toResult(await this.call("kv/txn", { failure: puts })).is === "forbidden")
-        return false;
-    }
-    return true;
+    const puts = keys.map((key) => ({ request_put: { key: btoa(key) } }));
+    return toResult(await this.call("kv/txn", { failure: puts })).is !== "forbidden";
   }
 
   // Deletes a key unless it has changed.
