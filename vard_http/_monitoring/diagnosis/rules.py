@@ -129,7 +129,8 @@ def check_health(observation: Observation) -> Iterator[Finding]:
         if member.id in rejoining:
             problems.append(make_finding("health", "rejoining", name))
         elif not member.client_urls:  # a member publishes its client URLs when it first starts
-            problems.append(make_finding("health", "not-started", name))
+            urls = _peer_urls(snapshot, member.id)
+            problems.append(make_finding("health", "not-started", name, urls=urls))
         elif isinstance(result, PollFailure):
             outcome = _known_cause(result.reason) or "unreachable"
             problems.append(make_finding("health", outcome, name, reason=result.reason))

@@ -54,6 +54,10 @@ class Member {
   get label() {
     return this.name || this.id;
   }
+  // A member publishes its client URLs when it first starts.
+  get hasStarted() {
+    return this.clientURLs.length > 0 || this.status !== null;
+  }
   get url() {
     return this.urls[this.urlIndex % this.urls.length];
   }

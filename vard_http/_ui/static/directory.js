@@ -3,6 +3,7 @@
 
 // `h(tag, attributes, ...children)` creates an HTML element.
 import { PLAIN, h, onPress, setText, syncChildren } from "./dom.js";
+import { withLiteral } from "./escapes.js";
 import { Limit } from "./limit.js";
 import { bytes, duration, integer, remainingSeconds } from "./measure.js";
 import { Tree } from "./tree.js";
@@ -119,10 +120,8 @@ export class Directory {
     const more = isLoaded && next !== null;
     const value = COLUMNS[this.by];
     const wanted = this.filter.value.trim().toLowerCase();
-    const found = entries.filter(
-      (entry) =>
-        !wanted || `${this.#name(entry)} ${this.#preview(entry)}`.toLowerCase().includes(wanted),
-    );
+    const textOf = (entry) => `${withLiteral(this.#name(entry))} ${this.#preview(entry)}`;
+    const found = entries.filter((entry) => !wanted || textOf(entry).toLowerCase().includes(wanted));
     found.sort((a, b) => {
       const [x, y] = [value(a), value(b)];
       return (Number(x > y) - Number(x < y)) * (this.down ? -1 : 1);

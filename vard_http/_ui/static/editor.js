@@ -7,6 +7,7 @@ import { Directory } from "./directory.js";
 // `h(tag, attributes, ...children)` creates an HTML element.
 import { button, confirm, h, setText } from "./dom.js";
 import { Draft } from "./draft.js";
+import { directoryOf } from "./dump.js";
 import { KeyHistory } from "./history.js";
 import { Metadata } from "./metadata.js";
 import { outcomeOf } from "./outcome.js";
@@ -32,7 +33,7 @@ export class Editor {
     this.draft = new Draft(this);
     this.table = new Directory(api, go);
     this.directory = h("div", {}, this.#directoryButtons(create), this.table.element);
-    const lookBack = () => this.#pointInTime(this.absent.key);
+    const lookBack = () => this.#pointInTime(api.isV2 ? this.absent.key : directoryOf(this.absent.key));
     this.past = h("div", { class: "row" }, button("Point in time", "quiet", lookBack));
     this.card = h(
       "div",
@@ -164,8 +165,8 @@ export class Editor {
     this.card.hidden = false;
     setText(this.title, this.api.show(key));
     this.directory.hidden = true;
-    // A v2 name that does not exist may have been a directory.
-    this.past.hidden = !(dir ?? this.api.isV2);
+    // A name that does not exist may have been a directory or a folder.
+    this.past.hidden = dir === false;
     this.table.show(null);
     this.draft.show(null);
     this.history.show(dir ? null : key);

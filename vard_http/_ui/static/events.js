@@ -2,6 +2,7 @@
 
 // `h(tag, attributes, ...children)` creates an HTML element.
 import { PLAIN, button, h, onPress, setProblem, setText, syncChildren } from "./dom.js";
+import { withLiteral } from "./escapes.js";
 import { Limit } from "./limit.js";
 import { clock, integer, plural } from "./measure.js";
 import { masked, preview } from "./secrets.js";
@@ -29,7 +30,7 @@ function describeValue({ node, prevNode, text }) {
 function matches(event, text) {
   const { action, key, node } = event;
   const has = (part) => part.toLowerCase().includes(text);
-  if (has(`${action} ${key} ${describeValue(event)}`)) return true;
+  if (has(`${action} ${withLiteral(key)} ${describeValue(event)}`)) return true;
   return has(node.value ?? "") && has(masked(node.key, node.value));
 }
 

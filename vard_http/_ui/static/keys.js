@@ -3,6 +3,7 @@
 // `h(tag, attributes, ...children)` creates an HTML element.
 import { button, h, setProblem, setText } from "./dom.js";
 import { Editor } from "./editor.js";
+import { resolveName } from "./escapes.js";
 import { KeyList } from "./keylist.js";
 import { plural } from "./measure.js";
 import { record } from "./navigation.js";
@@ -52,6 +53,7 @@ export class Keys {
         "div",
         { class: "toolbar" },
         more,
+        button("All keys", "quiet", () => this.#returnToTop(), { title: "The root, with Import and Export" }),
         this.search.elements,
         button("New key", "primary writes", () => this.create()),
         button("Table", "quiet narrow", () => this.split.classList.add("open")),
@@ -140,6 +142,15 @@ export class Keys {
     return api.isV2 || !tree.top.key ? `#${api.view}` : api.prefixLink(tree.top.key);
   }
 
+  // Leaves the open key and the search, and shows the root with its actions.
+  async #returnToTop() {
+    if (!(await this.editor.confirmLeave())) return;
+    this.search.end();
+    await this.openTop();
+    this.split.classList.add("open");
+    this.#record(this.fragment);
+  }
+
   async #returnToList(key) {
     if (!(await this.editor.confirmLeave())) return;
     this.split.classList.remove("open");
@@ -181,7 +192,12 @@ export class Keys {
   async #find() {
     const signal = this.search.begin();
     // v3's watch covers the listed prefix, so a search lists all keys to keep its results current.
-    if (!this.api.isV2) await this.#narrow(signal ? "" : this.api.parseInput(this.search.text));
+    if (!this.api.isV2) {
+      const { text } = this.search;
+      const prefix = signal ? "" : await resolveName(this.api, text);
+      if (text !== this.search.text) return;
+      await this.#narrow(prefix);
+    }
     if (signal) {
       await this.search.run(signal);
       this.list.scrollToTop();
@@ -212,12 +228,13 @@ export class Keys {
     if (this.api.isV2) this.search.end();
     else this.search.begin();
     this.list.element.focus();
-    this.#openTyped(this.api.parseInput(text));
+    this.#openTyped(text);
   }
 
   // Opens the key that the user has typed, after the list has followed the search field.
-  async #openTyped(key) {
+  async #openTyped(text) {
     await this.cluster.ready;
+    const key = await resolveName(this.api, text);
     if (!this.api.isV2) await this.#find();
     const [first] = this.tree.opened.get(key)?.entries ?? [];
     // A v3 name that ends in a slash means its folder, unless a key has that very name.

@@ -3,6 +3,7 @@
 
 // `h(tag, attributes, ...children)` creates an HTML element.
 import { PLAIN, confirm, h, notice, setProblem, setText } from "./dom.js";
+import { lookUp } from "./escapes.js";
 import { hex, keyLinks, lockOf } from "./leases.js";
 import { Limit } from "./limit.js";
 import { clock, duration, integer, plural } from "./measure.js";
@@ -11,7 +12,7 @@ import { attempt, describe } from "./outcome.js";
 import { Poller } from "./poller.js";
 import { preview } from "./secrets.js";
 import { Table, panel } from "./table.js";
-import { encoded, escapeBytes, unescapeBytes, valueFields } from "./text.js";
+import { encoded, escapeBytes, valueFields } from "./text.js";
 
 const POLL_INTERVAL_MS = 2000;
 const SEARCH_DELAY_MS = 250;
@@ -107,7 +108,7 @@ export class Locks {
 
   async #load(signal) {
     const text = this.search.value.trim();
-    const report = await this.#read(unescapeBytes(text), signal);
+    const report = await lookUp(text, (bytes) => this.#read(bytes, signal), (found) => found.lease_count);
     if (signal.aborted) return;
     const { contenders, leases } = rowsOf(report);
     const readable = report.partial ? " that you may read" : "";

@@ -49,6 +49,7 @@ export async function removeMember(cluster, member) {
   const remaining = voters.length - (member.learner ? 0 : 1);
   const texts = [
     `${member.label} is removed permanently: its process exits, and its ID cannot be reused. To bring it back, add it as a new member with an empty data directory.`,
+    `Its peer URLs are ${member.peerURLs.join(", ")}.${member.hasStarted ? "" : " It has never started."}`,
     remaining ? faultTolerance(remaining, alive) : "It is the last member.",
   ];
   if (member.status?.role === "Leader" && member.responding)

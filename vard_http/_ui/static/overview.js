@@ -317,7 +317,7 @@ export class Overview {
     const alive = member.responding;
     const progress = leader?.status?.progress[member.id];
     setText(row.name, member.label);
-    setText(row.where, member.url ?? member.clientURLs?.[0] ?? "not started yet");
+    setText(row.where, member.url ?? member.clientURLs[0] ?? `peer ${member.peerURLs.join(", ")}`);
     const snapshot = leader?.status?.snapshots?.[member.id];
     setText(row.state, snapshot ? snapshotText(snapshot) : stateText(member));
     const role = alive ? status.role.toLowerCase() : "silent";

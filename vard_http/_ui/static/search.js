@@ -5,6 +5,7 @@ import { PLAIN, h, setText } from "./dom.js";
 import { isInSubtree } from "./dump.js";
 import { Limit } from "./limit.js";
 import { integer } from "./measure.js";
+import { hasEscape } from "./text.js";
 import { isRemoval } from "./tree.js";
 
 const TYPING_DELAY_MS = 250;
@@ -74,7 +75,7 @@ export class Search {
   async run(signal) {
     const options = { values: this.values.checked, limit: this.limit.value, signal };
     try {
-      const { nodes, more } = await this.api.find(this.text, options);
+      const { nodes, more } = await this.#find(this.text, options);
       this.found = nodes;
       setText(this.note, `${integer(nodes.length)} found${more ? ", and there may be more" : ""}`);
       this.limit.say(more ? "The search has stopped early." : "");
@@ -83,6 +84,19 @@ export class Search {
       this.found = [];
       setText(this.note, error.message);
     }
+  }
+
+  // Finds the text as it is typed, and also with each \xNN in it as a byte.
+  async #find(text, options) {
+    const literal = await this.api.find(text, options);
+    if (!hasEscape(text)) return literal;
+    const escaped = await this.api.find(text, { ...options, escapes: true }).catch((error) => {
+      // A member of 0.14 cannot search v3 for bytes.
+      if (error.status !== 400) throw error;
+      return literal;
+    });
+    const byKey = new Map([...literal.nodes, ...escaped.nodes].map((node) => [node.key, node]));
+    return { nodes: [...byKey.values()], more: literal.more || escaped.more };
   }
 
   // Updates or removes the match that an event concerns.

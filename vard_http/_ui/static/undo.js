@@ -5,28 +5,14 @@ import { forEachNode, line, listed, requirePermission, withRemainder } from "./b
 import { PLAIN, button, buttons, dialog, h, notice, setText } from "./dom.js";
 import { isOwned } from "./kubernetes.js";
 import { integer, plural } from "./measure.js";
+import { parseMoment } from "./moment.js";
 import { runAction } from "./outcome.js";
 import { onResume, writeMany } from "./unfinished.js";
 
 const USE_UNDELETE =
   "For deleted objects, `vardctl kubernetes undelete` is safer: it checks owners, addresses and volumes.";
+const EXAMPLES = "For example 2026-12-24 18:00, 18:00:30, or 10m for ten minutes ago.";
 const TOO_SHORT = "the history does not go back that far";
-// A revision may have the separators with which the page prints it.
-const REVISION = /^(\d{1,15}|\d{1,3}(,\d{3}){1,4})$/;
-const TIME = /^(\d{4}-\d\d-\d\d)(?:[ T](\d\d:\d\d(?::\d\d(\.\d+)?)?) ?(Z|[+-]\d\d:\d\d)?)?$/;
-
-// Returns the fields of a query for the revision or the time that the user has typed. Throws for
-// any other text, of which `Date.parse` would make some date.
-function parseMoment(text) {
-  if (REVISION.test(text)) return { then: Number(text.replaceAll(",", "")) };
-  const [, day, time = "00:00", fraction, zone = ""] = TIME.exec(text) ?? [];
-  const at = day ? Date.parse(`${day}T${time}${zone}`) : NaN;
-  // February 30 would become a day in March.
-  if (!(at > 0) || new Date(day).getUTCDate() !== Number(day.slice(-2)))
-    throw new Error("Enter a time such as 2026-12-24 18:00, or an index or revision.");
-  if (at > Date.now()) throw new Error("That time is in the future.");
-  return { at, now: Date.now(), rough: !fraction };
-}
 
 // Returns a sentence for each way in which the history may be incomplete.
 function gapsOf(api, { expired, deletions_start: deletionsStart }) {
@@ -189,6 +175,7 @@ export const showPointInTime = (api, top, { revision, moment = revision } = {}) 
         { onsubmit: submit },
         h("label", { for: "when" }, "Time, index or revision"),
         when,
+        h("p", { class: "dim" }, EXAMPLES),
         plan,
         message,
         buttons(close, h("button", {}, "Show"), back),

@@ -164,10 +164,12 @@ export class V2Keys {
     return { nodes, next: more ? `${nodes.at(-1)?.key ?? start}\0` : null, count, counted: index };
   }
 
-  // Searches the keys for `text`, and with `values` their values too. Returns { nodes, more }.
-  async find(text, { values, limit, signal }) {
+  // Searches the keys for `text`, and with `values` their values too. With `escapes`, \xNN is a
+  // byte. Returns { nodes, more }.
+  async find(text, { escapes, values, limit, signal }) {
+    const bytes = escapes ? unescapeBytes(text) : encoded(text);
     const response = await this.cluster.request(
-      `/ui/search?base64=true&limit=${limit}&q=${percentEncode(unescapeBytes(text))}${values ? "&values=true" : ""}`,
+      `/ui/search?base64=true&limit=${limit}&q=${percentEncode(bytes)}${values ? "&values=true" : ""}`,
       { signal, timeout: 15_000 },
     );
     if (!response.ok) throw new Error(reason(response));
@@ -178,6 +180,11 @@ export class V2Keys {
   async read(key, { sure = false } = {}) {
     const quorum = sure ? "&quorum=true" : "";
     return toResult(await this.cluster.request(treeUrl(key, `limit=1${quorum}`)));
+  }
+
+  // Returns whether there is a key or a directory of this name.
+  async exists(key) {
+    return (await this.read(key)).is === "ok";
   }
 
   // Returns { nodes, omission, writable } for a node and all its descendants, parents first. The

@@ -138,14 +138,15 @@ export class V3Keys {
     throw Object.assign(new Error(status === 401 ? denial : reason(response)), { status });
   }
 
-  // Searches the keys for `text`, and with `values` their values too. Returns { nodes, more }.
-  async find(text, { values, limit: wanted, signal }) {
+  // Searches the keys for `text`, and with `values` their values too. With `escapes`, \xNN is a
+  // byte. Returns { nodes, more }.
+  async find(text, { escapes, values, limit: wanted, signal }) {
     const deadline = Date.now() + wanted * SEARCH_MS_PER_MATCH;
     const nodes = [];
     let after = null;
     do {
       const limit = Math.min(MAX_MATCHES_PER_PAGE, wanted - nodes.length);
-      const page = await this.report("search", { text, values, after, limit }, signal);
+      const page = await this.report("search", { text, escapes, values, after, limit }, signal);
       nodes.push(...page.matches.map((match) => ({ ...match, key: atob(match.key) })));
       after = page.after;
     } while (after !== null && nodes.length < wanted && Date.now() < deadline);
@@ -211,6 +212,11 @@ export class V3Keys {
   // Counts the keys with a prefix, and returns the result of `range`.
   count(prefix) {
     return this.range(below(prefix), { count_only: true });
+  }
+
+  // Returns whether any key begins with `prefix`.
+  async exists(prefix) {
+    return (await this.count(prefix)).count > 0;
   }
 
   // Loads the first page of keys.
@@ -493,7 +499,6 @@ export class V3Keys {
 
   // Returns the server's plan for an undo, which undo.js reads.
   async undoPlan(key, query) {
-    if (!key) throw new Error("Enter a key prefix in the search field first.");
     const response = await this.call("history", { key: btoa(key), undo: true, ...query });
     if (!response.ok) throw new Error(reason(response));
     return response.value;
