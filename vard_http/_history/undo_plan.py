@@ -39,6 +39,7 @@ async def undo_plan(replica: ServerReplica, api: int, past: Past, key: bytes) ->
         "deletions_start": past.deletions_start,
         "directories": list(plan.directories),
         "directory_ttls": list(plan.directories.values()),
+        "added_directories": past.added_directories,
         "changed_directories": [
             _directory_to_json(key, ttl, _current_v2_key(replica, key))
             for key, ttl in plan.directory_ttls.items()

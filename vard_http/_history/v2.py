@@ -12,7 +12,7 @@ dropped. Three sources therefore check each other:
 
 import asyncio
 import math
-from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Container, Iterator, Mapping, Sequence
 from functools import partial
 from typing import Final, NamedTuple
 
@@ -46,6 +46,9 @@ _MAX_FIRST_USER_INDEX: Final = 64
 
 _SLICE_NODES: Final = 2000
 
+_MAX_ADDED_BYTES: Final = 64 << 10
+"""The list of added directories ends at this size, because it only informs the user."""
+
 _REPLACED_MEANWHILE: Final = "The history was replaced while it was read: try again"
 _NOT_STORED: Final = "This member cannot write its history to its disk: ask another member"
 
@@ -65,7 +68,9 @@ async def read_v2_past(
     reading = _Reading(query, state)
     async for change in _selected_changes(replica, query):
         reading.add(change)
-    directories, directory_ttls = await _changed_directories(replica, query, state)
+    directory_changes = await _first_directory_changes(replica, query, state)
+    directories, directory_ttls = _changed_directories(replica, directory_changes, state)
+    added = await _added_directories(query, state, directory_changes) if query.undo else ()
     is_too_old = await read_when_storage_idle(replica, history.age_check)
     # This comes second, because the oldest changes may have been dropped during the first read.
     incomplete_until = await _incomplete_until(replica, query, state.index)
@@ -90,16 +95,36 @@ async def read_v2_past(
         deletions_start=gaps.deletions_start,
         directories=directories,
         directory_ttls=directory_ttls,
+        added_directories=added,
     )
 
 
-async def _changed_directories(
-    replica: ServerReplica, query: HistoryQuery, state: StoreSnapshot
+async def _added_directories(
+    query: HistoryQuery, state: StoreSnapshot, existed: Container[bytes]
+) -> tuple[bytes, ...]:
+    """Returns some of a Past's `added_directories`. Those that `existed` were only created again."""
+    added: list[bytes] = []
+    size = 0
+    for number, (key, node) in enumerate(_nodes(query, state.root), 1):
+        is_new = node.value is None and node.created > (query.then or 0) and key not in existed
+        is_outermost = is_new and not (added and key.startswith(added[-1] + b"/"))
+        if is_outermost and not query.omitted_prefix(key):
+            added.append(key)
+            size += len(key)
+        if size >= _MAX_ADDED_BYTES:
+            break
+        if number % _SLICE_NODES == 0:
+            await asyncio.sleep(0)
+    return tuple(sorted(added))
+
+
+def _changed_directories(
+    replica: ServerReplica, changes: Mapping[bytes, Change], state: StoreSnapshot
 ) -> tuple[dict[bytes, int | None], dict[bytes, int | None]]:
     """Returns a Past's `directories` and `directory_ttls`."""
     deleted = {}
     ttls = {}
-    for key, change in (await _first_directory_changes(replica, query, state)).items():
+    for key, change in changes.items():
         ttl = 0 if change.action == EXPIRE else seconds_left(replica, change.expires)
         current = find(state.root, KEYS_PREFIX + key)
         # A deletion records when the directory would have expired with those above it.
@@ -256,8 +281,9 @@ class _Reading:
             for key, change in self.first_changes.items()
             if is_newer(change.since, change.expires != PERMANENT)
         }
-        for number, (key, node) in enumerate(_files(self._query, self._state.root), 1):
-            if key not in self.first_changes and is_newer(node.modified, bool(node.expires)):
+        for number, (key, node) in enumerate(_nodes(self._query, self._state.root), 1):
+            is_unrecorded = node.value is not None and key not in self.first_changes
+            if is_unrecorded and is_newer(node.modified, bool(node.expires)):
                 keys.add(key)
             if number % _SLICE_NODES == 0:
                 await asyncio.sleep(0)
@@ -336,8 +362,8 @@ def _overlaps(query: HistoryQuery, directory: bytes) -> bool:
     return _selects(query, directory) or query.key.startswith(directory + b"/")
 
 
-def _files(query: HistoryQuery, root: Directory) -> Iterator[tuple[bytes, Node]]:
-    """Yields the query's keys that exist, with their nodes."""
+def _nodes(query: HistoryQuery, root: Directory) -> Iterator[tuple[bytes, Node]]:
+    """Yields the query's keys and directories that exist, depth first, with their nodes."""
     top = query.key.rstrip(b"/")
     stack = [iter([(top, find(root, KEYS_PREFIX + top))])]
     while stack:
@@ -345,6 +371,7 @@ def _files(query: HistoryQuery, root: Directory) -> Iterator[tuple[bytes, Node]]
             if isinstance(entry, Node):
                 yield key, entry
             elif entry is not None and query.below:
+                yield key, entry.node
                 stack.append(_children(key, entry))
                 break
         else:

@@ -48,6 +48,8 @@ class Past(NamedTuple):
     """The revision that a time has turned out to stand for."""
     directory_ttls: Mapping[bytes, int | None] = MappingProxyType({})
     """These v2 directories have since got a TTL, or lost theirs. Each has a `ttl` as in OldKey."""
+    added_directories: tuple[bytes, ...] = ()
+    """These are the outermost v2 directories that were added since. An undo leaves them."""
 
     @property
     def has_changes(self) -> bool:

@@ -90,6 +90,7 @@ function choose(name) {
           "aria-pressed": String(apiName === name),
           onclick: async () => {
             if (apiName === name || (hasEdit() && !(await mayLeave()))) return;
+            reports.storage.prefer(apiName);
             choose(apiName).shown();
             record(keys.fragment);
           },
@@ -162,6 +163,7 @@ function followHash() {
     if (!isKnown) record("#cluster", { replace: true });
     return;
   }
+  if (path) reports.storage.prefer(api);
   choose(api);
   show("keys");
   const key = keys.api.linked(path);

@@ -9,21 +9,45 @@ import { Limit } from "./limit.js";
 import { integer, plural, remainingSeconds } from "./measure.js";
 import { outcomeOf, sentence } from "./outcome.js";
 import { STOPPED } from "./progress.js";
-import { preview } from "./secrets.js";
+import { masked, preview } from "./secrets.js";
+import { encoded, escapeKey } from "./text.js";
 
 const MAX_CONCURRENT_WRITES = 8;
 // v3 checks these in one transaction, which may have 128 operations by default.
 const KEYS_PER_CHECK = 32;
 const PREVIEW_LINES = 100;
-
-// Returns one line of a preview, as a [sign, text] pair for diff.js.
-export const line = (api, sign, node) => [
-  sign,
-  `${api.show(node.key)}  ${node.dir ? "directory" : oneLine(preview(node))}${lifetime(api, node)}`,
-];
+// An excerpt has this many characters on each side of the first difference.
+const EXCERPT_MARGIN = 30;
 
 // Joins the lines of a value, which would otherwise look like further keys.
-const oneLine = (text) => text.replace(/\r?\n/g, " ");
+const summaryOf = (node) => (node.dir ? "directory" : preview(node).replace(/\r?\n/g, " "));
+
+// Returns texts that show how two values differ whose summaries look the same.
+function excerptsOf(nodes) {
+  const [old, wanted] = nodes.map(({ key, value }) => masked(key, value));
+  if (old === wanted || nodes.some(({ object }) => object))
+    return [summaryOf(nodes[0]), `${summaryOf(nodes[1])}  (differs in a part that is not shown)`];
+  let same = 0;
+  while (old[same] === wanted[same]) same++;
+  const start = Math.max(0, same - EXCERPT_MARGIN);
+  const end = same + EXCERPT_MARGIN;
+  return [old, wanted].map((text) => {
+    const excerpt = escapeKey(encoded(text.slice(start, end)));
+    return `${start ? "…" : ""}${excerpt}${end < text.length ? "…" : ""}`;
+  });
+}
+
+// Returns the lines of a preview that replaces the node `old` by `wanted`, either of which may be
+// missing. Each is a [sign, text] pair for diff.js.
+export function linesOf(api, old, wanted) {
+  const nodes = [old, wanted];
+  let texts = nodes.map((node) => node && summaryOf(node));
+  const [before, after] = texts.map((text) => text?.replace(/\s+/g, " ").trim());
+  if (before === after && old.raw !== wanted.raw) texts = excerptsOf(nodes);
+  return nodes.flatMap((node, at) =>
+    node ? [["-+"[at], `${api.show(node.key)}  ${texts[at]}${lifetime(api, node)}`]] : [],
+  );
+}
 
 // Returns a preview's note of a node's lease or TTL, which is empty if it has neither.
 function lifetime(api, node) {

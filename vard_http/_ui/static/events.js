@@ -2,10 +2,13 @@
 
 // `h(tag, attributes, ...children)` creates an HTML element.
 import { PLAIN, button, h, onPress, setProblem, setText, syncChildren } from "./dom.js";
-import { withLiteral } from "./escapes.js";
+import { isInSubtree } from "./dump.js";
+import { readingsOf, withLiteral } from "./escapes.js";
 import { Limit } from "./limit.js";
 import { clock, integer, plural } from "./measure.js";
+import { HIDDEN_KEYS } from "./nothing.js";
 import { masked, preview } from "./secrets.js";
+import { cleanPath } from "./v2.js";
 
 const MAX_EVENTS = 2000;
 const INITIAL_ROWS = 200;
@@ -34,6 +37,18 @@ function matches(event, text) {
   return has(node.value ?? "") && has(masked(node.key, node.value));
 }
 
+// Returns a function that says whether an event concerns the typed name or a key below it.
+function isBelow(text) {
+  const tops = readingsOf(text.replace(/\/+$/, ""));
+  return ({ node: { key }, api }) =>
+    tops.some((top) => {
+      if (!api.isV2) return isInSubtree(key, top);
+      // The deletion of a directory is the only event of all that it has held.
+      const path = cleanPath(top);
+      return isInSubtree(key, path) || isInSubtree(path, key);
+    });
+}
+
 // Events is the view that lists changes of keys as they happen.
 export class Events {
   // `sources` is a list of [source, api] pairs, where `api` is V2Keys or V3Keys.
@@ -42,6 +57,7 @@ export class Events {
     this.limit = new Limit(INITIAL_ROWS, () => this.draw(true));
     this.dropped = h("p", { class: "dim", hidden: true });
     this.empty = h("p", { class: "empty", hidden: true });
+    this.unmatched = h("p", { class: "empty", hidden: true }, "No event matches.");
     this.filter = h("input", {
       type: "search",
       placeholder: "Filter by key, value or action",
@@ -97,7 +113,9 @@ export class Events {
       ),
       this.limit.element,
       this.dropped,
+      this.unmatched,
       this.empty,
+      h("p", { class: "dim v2-only" }, `As in a watch, this list omits ${HIDDEN_KEYS}, and refreshes of a TTL.`),
     );
     onPress(this.body, "a", (link) => {
       location.hash = link.hash;
@@ -180,12 +198,7 @@ export class Events {
   #drawRows() {
     const wanted = this.filter.value.toLowerCase();
     const until = this.paused ? this.pausedAt.added : Infinity;
-    const below = `/${this.below.value.replace(/^\/+|\/+$/g, "")}`;
-    const inside = ({ key, api }) =>
-      below === "/" ||
-      (api.isV2
-        ? key === below || key.startsWith(`${below}/`) || below.startsWith(`${key}/`)
-        : key.startsWith(this.below.value.trim()));
+    const inside = isBelow(this.below.value.trim());
     const rows = new Map();
     const recent = this.buffer.findIndex((event) => Date.now() - event.arrived > HIGHLIGHT_MS);
     const highlight = recent >= 0 && recent < 10;
@@ -198,6 +211,7 @@ export class Events {
       rows.set(event.number, row);
     }
     this.limit.count(found.length, "events");
+    this.unmatched.hidden = found.length > 0 || !this.buffer.length || this.paused;
     this.rows = rows;
     syncChildren(this.body, [...rows.values()]);
   }

@@ -4,6 +4,7 @@
 // `h` creates an HTML element and `s` an SVG element.
 import { h, onPress, s, setAttribute, setText, syncChildren } from "./dom.js";
 import { duration, integer, remainingSeconds } from "./measure.js";
+import { noKeysText } from "./nothing.js";
 import { isRemoval } from "./tree.js";
 
 const ROW_HEIGHT_PX = 28;
@@ -161,7 +162,7 @@ export class KeyList {
     const text = {
       more: "more…",
       before: "Previous keys…",
-      empty: row.of === (this.api.isV2 ? "/" : "") ? noKeysText(this.api) : "empty",
+      empty: kind === "empty" && emptyText(this.api, row),
       problem: row.text,
     }[kind];
     if (text !== undefined) {
@@ -252,7 +253,9 @@ export class KeyList {
   }
 }
 
-function noKeysText({ isV2, name, cluster: { auth, used, user } }) {
-  if (auth[name] && user !== "root") return "No keys that you may read.";
-  return isV2 && used.v3 ? "No keys in v2. Choose v3 above to see its keys." : "No keys yet.";
+// Returns the text of the only row of a directory in which nothing is listed.
+function emptyText(api, { of, level, count }) {
+  // v2 counts hidden keys too.
+  if (api.isV2 && count) return "Only hidden keys, which open by their full name.";
+  return level === 1 ? noKeysText(api, of) : "empty";
 }

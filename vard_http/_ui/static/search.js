@@ -5,6 +5,7 @@ import { PLAIN, h, setText } from "./dom.js";
 import { isInSubtree } from "./dump.js";
 import { Limit } from "./limit.js";
 import { integer } from "./measure.js";
+import { HIDDEN_KEYS } from "./nothing.js";
 import { hasEscape } from "./text.js";
 import { isRemoval } from "./tree.js";
 
@@ -77,7 +78,8 @@ export class Search {
     try {
       const { nodes, more } = await this.#find(this.text, options);
       this.found = nodes;
-      setText(this.note, `${integer(nodes.length)} found${more ? ", and there may be more" : ""}`);
+      const hint = this.api.isV2 && !nodes.length ? `; the search omits ${HIDDEN_KEYS}` : "";
+      setText(this.note, `${integer(nodes.length)} found${more ? ", and there may be more" : hint}`);
       this.limit.say(more ? "The search has stopped early." : "");
     } catch (error) {
       if (signal.aborted) return;

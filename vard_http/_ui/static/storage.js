@@ -3,12 +3,16 @@
 
 // `h(tag, attributes, ...children)` creates an HTML element.
 import { h, setProblem, setText } from "./dom.js";
+import { directoryOf } from "./dump.js";
 import { bytes, clock, integer, plural } from "./measure.js";
+import { noKeysText } from "./nothing.js";
 import { v2UsageOfOlder } from "./older.js";
 import { Table, panel, withBar } from "./table.js";
+import { keep, recall } from "./tabstore.js";
 import { escapeBytes, toFragment } from "./text.js";
 import { Tiles } from "./tiles.js";
 import { Treemap } from "./treemap.js";
+import { cleanPath } from "./v2.js";
 
 // Three levels reach from the top to Kubernetes' resource types, such as /registry/pods/.
 const DEPTH = 3;
@@ -18,8 +22,9 @@ const MAX_LARGEST_KEYS = 10;
 const DOMINANT_SHARE = 0.9;
 
 const weightOf = (usage) => usage.bytes + usage.old_bytes;
-// A v3 prefix is escaped as one segment, so it cannot be taken for this.
+// A v3 prefix is escaped as one segment, and a link has its final slash, so it never begins so.
 const V2_PATH = "/v2/";
+const CHOSEN_API = "api";
 
 // Converts a node of the server's report. The children that it omitted become one last child.
 function toNode(usage, isRest = false) {
@@ -99,7 +104,7 @@ class ApiStorage {
 
   #storageLink(prefix) {
     if (this.api.isV2) return `#storage${V2_PATH}${toFragment(prefix.slice(1))}`;
-    return prefix ? `#storage/${toFragment(prefix)}` : "#storage";
+    return `#storage/${toFragment(prefix)}`;
   }
 
   #createTree() {
@@ -141,6 +146,8 @@ class ApiStorage {
 
   open(prefix) {
     this.active = true;
+    // The figures of another prefix would seem to be this one's until the report arrives.
+    if (prefix !== this.prefix) this.body.hidden = true;
     this.prefix = prefix;
     this.#drawCrumbs();
     this.#load();
@@ -192,7 +199,8 @@ class ApiStorage {
     setProblem(this.problem, [restriction, omission].filter(Boolean).join(" "));
     this.tiles.set("Keys", integer(root.keys));
     this.tiles.set("Live", bytes(root.bytes));
-    this.largest.update(largest, "There are no keys.");
+    this.nothing = omission ? "Only hidden keys are here." : noKeysText(this.api, this.prefix);
+    this.largest.update(largest, this.nothing);
     this.#drawTree();
     if (this.api.isV2) return;
     this.tiles.set("Old revisions", bytes(root.old_bytes), plural(root.old_revisions, "revision"));
@@ -220,7 +228,7 @@ class ApiStorage {
   // Draws the table, and the treemap of its rows that are not expanded.
   #drawTree() {
     const rows = rowsBelow(this.root);
-    this.tree.update(rows, "There are no keys.");
+    this.tree.update(rows, this.nothing);
     const leaves = rows.map(({ node }) => node).filter((node) => !node.expanded);
     this.treemap.update(
       leaves.map((node) => ({
@@ -290,11 +298,28 @@ export class Storage {
     Object.assign(this, { root, v2: new ApiStorage(v2, v3), v3: new ApiStorage(v3, v3) });
   }
 
+  // Makes "v2" or "v3" the API that the view opens on, because the user has chosen it somewhere.
+  prefer(name) {
+    keep(CHOSEN_API, (this.preferred = name));
+  }
+
+  // Returns the API that the user has chosen, or else one with keys that the user may be shown.
+  get #defaultView() {
+    const { used, auth, view, authorization, token } = this.v3.api.cluster;
+    if (!view?.status.v2) return this.v3;
+    const isV2Only = !used.v3 || (auth.v3 && authorization && !token);
+    return this[this.preferred ?? recall(CHOSEN_API) ?? (used.v2 && isV2Only ? "v2" : "v3")];
+  }
+
   // Shows the prefix that `path`, the rest of the URL fragment, names.
-  open(path) {
-    const isV2 = path.startsWith(V2_PATH);
+  async open(path) {
+    const opening = (this.opening = {});
+    await this.v3.api.cluster.ready;
+    if (opening !== this.opening) return;
+    const isV2 = `${path}/`.startsWith(V2_PATH);
     const prefix = this.v3.api.linked(isV2 ? path.slice(V2_PATH.length - 1) : path);
-    const view = isV2 ? this.v2 : this.v3;
+    if (path) this.prefer(isV2 ? "v2" : "v3");
+    const view = path ? this[this.preferred] : this.#defaultView;
     // The link that led here is about to be replaced, which would lose the keyboard focus.
     const hadFocus = document.activeElement.closest("#view-storage a, #view-storage .apis");
     if (view !== this.shown) {
@@ -303,10 +328,11 @@ export class Storage {
       this.root.replaceChildren(...view.elements);
     }
     if (hadFocus) view.crumbs.focus();
-    view.open(isV2 ? `/${prefix}` : prefix);
+    view.open(view === this.v2 ? directoryOf(cleanPath(prefix)) : prefix);
   }
 
   close() {
+    this.opening = null;
     this.shown?.close();
   }
 }

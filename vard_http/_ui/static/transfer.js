@@ -3,7 +3,7 @@
 import {
   completeSubtree,
   forEachNode,
-  line,
+  linesOf,
   listed,
   prepareEach,
   requirePermission,
@@ -236,10 +236,7 @@ const showImport = (api, dump) =>
         if (found.error) return shownPlan.replaceChildren();
         plan = found;
         const { added, changed, unchanged } = plan;
-        const lines = [
-          ...changed.flatMap((node) => [line(api, "-", node.old), line(api, "+", node)]),
-          ...added.map((node) => line(api, "+", node)),
-        ];
+        const lines = [...changed, ...added].flatMap((node) => linesOf(api, node.old, node));
         [add.disabled, all.disabled] = [!added.length, !lines.length];
         const counts = `${integer(added.length)} new, ${integer(changed.length)} changed, ${integer(unchanged)} unchanged.`;
         return shownPlan.replaceChildren(h("p", {}, counts), listed(lines));

@@ -220,20 +220,20 @@ export class Tree {
   // kind is "dir" or "key", or for a row without a node "before", "more", "empty" or "problem".
   rows() {
     const rows = [];
-    const walk = (of, level) => {
+    const walk = ({ key: of, count }, level) => {
       const listing = this.opened.get(of);
       if (!listing) return;
-      const addNote = (kind, text) => rows.push({ key: of, of, level, kind, text });
+      const addNote = (kind, text) => rows.push({ key: of, of, level, kind, text, count });
       if (listing.from) addNote("before");
       for (const node of listing.entries) {
         rows.push({ key: node.key, of, level, kind: node.dir ? "dir" : "key", node });
-        if (node.dir) walk(node.key, level + 1);
+        if (node.dir) walk(node, level + 1);
       }
       if (listing.problem) addNote("problem", listing.problem);
       else if (listing.next !== null) addNote("more");
       else if (!listing.entries.length) addNote("empty");
     };
-    walk(this.top.key, 1);
+    walk(this.top, 1);
     return rows;
   }
 }

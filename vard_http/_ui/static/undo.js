@@ -1,6 +1,6 @@
 // Shows and applies the plan that takes keys back to an earlier time. The server makes the plan.
 
-import { forEachNode, line, listed, requirePermission, withRemainder } from "./bulk.js";
+import { forEachNode, linesOf, listed, requirePermission, withRemainder } from "./bulk.js";
 // `h(tag, attributes, ...children)` creates an HTML element.
 import { PLAIN, button, buttons, dialog, h, notice, setText } from "./dom.js";
 import { isOwned } from "./kubernetes.js";
@@ -32,7 +32,8 @@ function describeUnknown(api, prefix) {
 
 // Returns the plan for a query of /ui/history. Each of `writes` has the key as it is `now` and as
 // it is `wanted`, or null for no key. `omissions` has a sentence for all that stays as it is, and
-// `hasEnded` says that the end of a lease or a TTL is among the reasons.
+// `hasEnded` says that the end of a lease or a TTL is among the reasons. `added` has the new v2
+// directories, which an undo leaves.
 export async function planUndo(api, key, query) {
   const plan = await api.undoPlan(key, { ...query, partial: true });
   const node = (base64, fields) =>
@@ -56,7 +57,8 @@ export async function planUndo(api, key, query) {
     ...plan.unknown.map((prefix) => describeUnknown(api, atob(prefix))),
     ...plan.skipped.map((each) => `${api.show(atob(each.key))} is skipped: ${each.reason}.`),
   ];
-  return { writes, omissions, hasEnded: plan.skipped.some(({ reason }) => /has ended$/.test(reason)) };
+  const hasEnded = plan.skipped.some(({ reason }) => /has ended$/.test(reason));
+  return { writes, omissions, hasEnded, added: (plan.added_directories ?? []).map(atob) };
 }
 
 // Throws an Error for the user. The TTLs of v2's directories go first, before they end, and then
@@ -93,12 +95,14 @@ function onlyDeleted(api, { writes, omissions }) {
   return { writes: writes.filter(({ now }) => !now), omissions: [...omissions, ...rewritten] };
 }
 
-function renderPlan(api, { writes, omissions }) {
+function renderPlan(api, { writes, omissions, added = [] }) {
   // The list may be cut, so it begins with the values that would be lost.
   const lines = [...writes.filter(({ now }) => now), ...writes.filter(({ now }) => !now)]
-    .flatMap(({ now, wanted }) => [now && line(api, "-", now), wanted && line(api, "+", wanted)])
-    .filter(Boolean);
-  let summary = omissions.length ? "Nothing can be restored." : "Nothing has changed since.";
+    .flatMap(({ now, wanted }) => linesOf(api, now, wanted));
+  const staying = added.map((key) => `${api.show(key)}/ has been added, and stays: an undo deletes no directory.`);
+  const notes = [...omissions, ...staying];
+  let summary = added.length ? "No key has changed since, but directories were added." : "Nothing has changed since.";
+  if (omissions.length) summary = "Nothing can be restored.";
   if (writes.length)
     summary = `${integer(writes.length)} ${writes.length === 1 ? "key has" : "keys have"} changed since: − is now, + was then.`;
   const attributes = { class: "difference warn", tabindex: "0", "aria-label": "Not restored" };
@@ -106,7 +110,7 @@ function renderPlan(api, { writes, omissions }) {
     h("p", {}, summary),
     listed(lines),
     writes.some(({ now, wanted }) => !now && isOwned(wanted)) ? h("p", {}, USE_UNDELETE) : "",
-    omissions.length ? h("pre", attributes, omissions.join("\n")) : "",
+    notes.length ? h("pre", attributes, notes.join("\n")) : "",
   ];
 }
 

@@ -35,7 +35,7 @@ const path = (key) => key.split("/").map(percentEncode).join("/");
 const treeUrl = (key, query) => `/ui/tree${key === "/" ? "" : path(key)}?base64=true&${query}`;
 
 // Resolves ".", ".." and repeated slashes, as the server does.
-function clean(key) {
+export function cleanPath(key) {
   const names = [];
   for (const name of key.split("/"))
     if (name === "..") names.pop();
@@ -116,11 +116,11 @@ export class V2Keys {
   }
   // Converts what the user typed into a key.
   parseInput(text, bytesOf = unescapeBytes) {
-    return clean(bytesOf(text.trim()));
+    return cleanPath(bytesOf(text.trim()));
   }
   // Returns whether a key can have this name.
   isValid(key) {
-    return key === clean(key);
+    return key === cleanPath(key);
   }
   // Throws if a key cannot have this TTL.
   checkTtl(seconds) {
