@@ -31,7 +31,8 @@ groups:
 
       - alert: VardManyLeaderChanges
         expr: >
-          increase((max without (instance) (etcd_server_leader_changes_seen_total{job="vard-http"})
+          increase((max without (instance) (vard_elections_seen_total{job="vard-http"}
+              or etcd_server_leader_changes_seen_total{job="vard-http"})
             or 0 * absent(etcd_server_leader_changes_seen_total{job="vard-http"}))[15m:1m]) >= 4
         for: 5m
         labels: {severity: warning}

@@ -273,7 +273,7 @@ def test_leaders_change(tmp_path, monkeypatch):
     with Cluster() as cluster:
         drill = Drill(cluster, tmp_path)
         drill.finds("term.ok")
-        with drill.phase(firing=["VardManyLeaderChanges"]):
+        with drill.phase(silent=["VardManyLeaderChanges"]):
             for _ in range(4):
                 wait_until(
                     lambda: (
@@ -281,6 +281,13 @@ def test_leaders_change(tmp_path, monkeypatch):
                         == 200
                     )
                 )
+        drill.clears("term.changed", "term.recent-elections")
+
+        with drill.phase(firing=["VardManyLeaderChanges"]):
+            for _ in range(4):
+                former = cluster.leader
+                former.partition()
+                former.heal()
         drill.finds("term.changed", "term.recent-elections")
 
         monkeypatch.setattr(statistics, "RECENT_ELECTIONS_SECONDS", 0)

@@ -235,6 +235,7 @@ def _server_metrics(service: Service) -> Iterator[Metric]:
     yield family("etcd_server_health_failures", service.health_counts[False])
     yield family("etcd_server_health_success", service.health_counts[True])
     yield family("etcd_server_leader_changes_seen_total", counters.leader_changes)
+    yield family("vard_elections_seen_total", counters.elections)
     yield family("etcd_server_proposals_failed_total", counters.proposals_failed)
     yield family("etcd_server_read_indexes_failed_total", counters.reads_failed)
     yield family("etcd_server_heartbeat_send_failures_total", counters.late_heartbeats)

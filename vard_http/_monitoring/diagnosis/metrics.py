@@ -231,6 +231,8 @@ class MemberMetrics(RaftStatus):
     no_space_causes: tuple[str, ...] = ()
     recent_leader_changes: float | None = None
     """etcd reports none of these three fields, nor `fsync_seconds`."""
+    elections: float | None = None
+    """Counts the leader changes other than transfers. etcd and 0.14 do not report it."""
     fsync_buckets: Buckets = field(default_factory=dict)
     """Only etcd has this, which counts their fsyncs since the start."""
     transfers: Mapping[str, SnapshotTransfer] = field(default_factory=dict)
@@ -323,6 +325,7 @@ def build_member_metrics(metrics: Exposition, raft: RaftStatus) -> MemberMetrics
         transfers=_transfers(metrics),
         apis=_api_metrics(metrics),
         no_space_causes=tuple(cause for cause, is_active in causes.items() if is_active),
+        elections=metrics.value("vard_elections_seen_total"),
         recent_leader_changes=metrics.value("vard_recent_leader_changes"),
         fsync_buckets=all_fsyncs if recent_fsync is None else {},
     )

@@ -213,7 +213,7 @@ def check_term(observation: Observation) -> Iterator[Finding]:
         return
     before = observation.before.term
     seconds = snapshot.at - observation.before.at
-    if before not in (None, snapshot.term):
+    if before not in (None, snapshot.term) and not _was_leadership_transferred(observation):
         yield make_finding("term", "changed", before=before, term=snapshot.term, seconds=seconds)
     elif len(set(terms.values())) > 1:
         listed = ", ".join(f"{snapshot.name(id)} {term}" for id, term in terms.items())
@@ -231,6 +231,24 @@ def check_term(observation: Observation) -> Iterator[Finding]:
         hours = max(sample.time - sample.metrics.started, 1.0) / _SECONDS_PER_HOUR
         if changes > MAX_LEADER_CHANGES and changes / hours > MAX_LEADER_CHANGES_PER_HOUR:
             yield make_finding("term", "elections", snapshot.name(id), changes=changes, hours=hours)
+
+
+def _was_leadership_transferred(observation: Observation) -> bool:
+    """Returns whether a voter has gone from the old term to the new leader without an election."""
+    earlier = observation.before.samples()
+    for id, sample in observation.after.samples().items():
+        new = sample.metrics
+        if id not in earlier or new.elections is None or new.role == "learner":
+            continue
+        old = earlier[id].metrics
+        has_followed = (old.term, new.term) == (observation.before.term, observation.after.term)
+        if (
+            has_followed
+            and new.leader
+            and (old.elections, old.started) == (new.elections, new.started)
+        ):
+            return True
+    return False
 
 
 def check_lag(observation: Observation) -> Iterator[Finding]:

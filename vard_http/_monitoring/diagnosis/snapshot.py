@@ -129,13 +129,14 @@ class ClusterSnapshot:
     def lag(self, member: MemberMetrics) -> int:
         """Returns how many committed entries a member lacks, or 0 if the leader did not respond.
 
-        It prefers the leader's match index to the member's own commit index, because both numbers
-        then come from the same moment.
+        The leader's match index is from the same moment as its commit index. But a new leader has
+        none for a member that it has not reached, which still has all that it knows as committed.
         """
         leader = self.samples().get(self.leader)
         if leader is None or member.id == self.leader:
             return 0
-        return max(0, leader.metrics.commit - leader.metrics.match.get(member.id, member.commit))
+        stored = max(leader.metrics.match.get(member.id, 0), member.commit)
+        return max(0, leader.metrics.commit - stored)
 
 
 @dataclass(frozen=True, slots=True)

@@ -19,7 +19,6 @@ from vard_http._monitoring.diagnosis.quantiles import MIN_FSYNC_SAMPLES, p99
 from vard_http._replica import REQUEST_BUCKETS_SECONDS, Histogram
 from vard_http._statemachine.mvcc import errors
 from vard_http._util import clocks
-from vard_http.raft import NOBODY
 
 if TYPE_CHECKING:
     from prometheus_client import Metric
@@ -146,7 +145,7 @@ class ApiStatistics:
     def _recent_leader_changes(self) -> int:
         replica = self._service.replica
         since = replica.clock.time_ns() - RECENT_ELECTIONS_SECONDS * 1_000_000_000
-        return sum(at > since and leader != NOBODY for at, _, leader in replica.metrics.leaders)
+        return sum(at > since for at in replica.metrics.election_times)
 
     def _store_metrics(self) -> Iterator[Metric]:
         replica = self._service.replica

@@ -19,10 +19,12 @@ const HEALTH_INTERVAL_MS = 1000;
 // A member or a proxy answers with one of these when a write times out or its leader is lost.
 const UNKNOWN_OUTCOME_STATUSES = [500, 502, 503, 504];
 
+const NO_MEMBER = "This page reaches no member";
+
 // A request has no definite result. If `sent` is true, a write may still have been applied.
 class Unreachable extends Error {
-  constructor(sent, cause = "The member did not respond") {
-    super(sent ? `${cause}; the request may have been applied.` : "This page reaches no member.");
+  constructor(sent, cause = NO_MEMBER) {
+    super(sent ? `${cause}; the request may have been applied.` : `${cause}.`);
     this.sent = sent;
   }
 }
@@ -156,6 +158,16 @@ export class Cluster extends EventTarget {
       ({ status }) => status.term === fresh[0].status.term && status.leader && hasContact(status),
     );
     return witness ? (this.members.get(witness.status.leader) ?? null) : null;
+  }
+
+  // Returns why members that respond cannot serve, or null if nothing says so.
+  get outage() {
+    const responding = this.respondingMembers;
+    if (!responding.length || this.leader) return null;
+    const voters = responding.filter(({ learner }) => !learner).length;
+    return voters < this.quorum
+      ? `The cluster has no leader, because it has no quorum: it needs ${this.quorum} members, and ${voters} can be reached`
+      : "The cluster has no leader";
   }
 
   get quorum() {
@@ -364,21 +376,25 @@ export class Cluster extends EventTarget {
     if (write && this.readOnly) throw new Error("This page is set to read only.");
     const candidates = this.#candidates();
     const limit = timeout ?? (write ? WRITE_TIMEOUT_MS : READ_TIMEOUT_MS);
+    let [failed, silent] = [null, null];
     for (const candidate of candidates) {
       const response = await this.#exchange(candidate, path, options, limit).catch((error) => {
         if (signal?.aborted) throw error;
-        if (write) throw new Unreachable(true);
+        if (write) throw new Unreachable(true, this.outage ?? "The member did not respond");
+        if (error.name === "TimeoutError" && candidate.responding) silent = candidate;
       });
       if (write && UNKNOWN_OUTCOME_STATUSES.includes(response.status))
-        throw new Unreachable(true, reason(response));
-      if (!response || (!write && response.status >= 500 && candidate !== candidates.at(-1)))
-        continue;
+        throw new Unreachable(true, this.outage ?? reason(response));
+      if (response?.status >= 500 && !write) failed = response;
+      if (!response || response === failed) continue;
       this.current = candidate.id;
       if (response.status === 401 && authorization && authorization === this.authorization)
         this.dispatchEvent(new Event("unauthorized"));
       return response;
     }
-    throw new Unreachable(false);
+    if (this.outage && (failed || silent)) throw new Unreachable(false, this.outage);
+    if (failed) return failed;
+    throw new Unreachable(false, silent ? `${silent.label} did not answer in ${limit / 1000} s` : NO_MEMBER);
   }
 
   // Sends a request to one member, and returns its response with the parsed body as `value`.

@@ -19,6 +19,8 @@ export class Draft {
     this.deferred = [];
     // Has { isOwn, typed } for each write of this edit whose outcome is not known.
     this.unconfirmed = [];
+    // The index or revision of the user's last write.
+    this.savedIndex = null;
     this.value = new Value({ edited: () => this.#updateControls(), save: () => this.save() });
     this.manifest = new Manifest(api, () => editor.history.draw());
     this.ttl = h("input", {
@@ -250,6 +252,7 @@ export class Draft {
     // The user may have typed more while the request was in flight.
     if (this.#typed === typed) this.stop();
     this.unconfirmed = [];
+    this.savedIndex = node.modifiedIndex;
     editor.show(node, offset);
     const how = isInferred ? ", by this write or an equal one" : "";
     const where = `${api.counter} ${integer(node.modifiedIndex)}`;

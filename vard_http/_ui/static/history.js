@@ -110,9 +110,23 @@ export class KeyHistory {
     this.again = null;
   }
 
+  // Returns a text that differs whenever the chosen change must be drawn again: its buttons depend
+  // on the key's current value, and a diff with revealed secrets must not outlast that.
+  get #state() {
+    const { node, gone } = this.editor;
+    return String([isRevealed(this.key), node?.modifiedIndex, gone, this.changes[0]?.revision]);
+  }
+
+  // The user may have been about to restore when another client wrote, so that write still leads to
+  // a conflict. The user's own does not, nor does one that has enabled the button.
+  #chooseAgain() {
+    const { node, draft } = this.editor;
+    const isSeen = !this.canRestore || node?.modifiedIndex === draft.savedIndex;
+    this.#choose(this.chosen, this.withNow, isSeen ? undefined : this.seen);
+  }
+
   draw() {
-    // A diff that was rendered while secrets were revealed must not outlast that.
-    if (this.chosen && this.revealed !== isRevealed(this.key)) this.#choose(this.chosen);
+    if (this.chosen && this.drawnFor !== this.#state) this.#chooseAgain();
     const rows = new Map(
       this.changes.map((change) => [
         change.revision,
@@ -193,10 +207,11 @@ export class KeyHistory {
   }
 
   // Shows the diff of a change or, with `withNow`, the diff from that change to the current
-  // value.
-  async #choose(change, withNow = false) {
-    this.chosen = change;
-    this.revealed = isRevealed(this.key);
+  // value. A restore is refused if the key has changed since the revision `seen`.
+  async #choose(change, withNow = false, seen = this.editor.node?.modifiedIndex) {
+    Object.assign(this, { chosen: change, withNow, seen, drawnFor: this.#state });
+    const choosing = (this.choosing = {});
+    const isOutdated = () => choosing !== this.choosing || this.chosen !== change;
     this.draw();
     const { key } = this;
     const { revision, deleted } = change;
@@ -210,7 +225,7 @@ export class KeyHistory {
           }
         : undefined;
     const page = await this.api.history(key, revision + 1, true).catch(() => null);
-    if (!page?.changes.length || key !== this.key || this.chosen !== change) return;
+    if (!page?.changes.length || isOutdated()) return;
     const [own, earlier] = page.changes;
     if (own.withheld || (deleted && earlier?.withheld))
       return this.change.replaceChildren(h("p", { class: "dim" }, ONLY_ROOT));
@@ -219,10 +234,9 @@ export class KeyHistory {
     const [after, before] = [node(page.changes[0]), node(page.changes[1])];
     const old = deleted ? before : after;
     const now = this.editor.gone ? undefined : this.editor.node;
-    const seen = this.editor.node?.modifiedIndex;
     const revealed = isRevealed(key);
     const { compared, shown, hidden } = await this.#texts(withNow ? [old, now] : [before, after]);
-    if (key !== this.key || this.chosen !== change || revealed !== isRevealed(key)) return;
+    if (isOutdated() || revealed !== isRevealed(key)) return;
     const lines = difference(...shown);
     const showSecrets = () => {
       reveal(key);
@@ -251,6 +265,7 @@ export class KeyHistory {
     const placeholder =
       compared[0] === compared[1] ? "No difference." : "Only a masked part differs.";
     const restoreLabel = deleted ? "Restore deleted value" : "Restore this value";
+    this.canRestore = Boolean(undo || (old && !same));
     this.change.replaceChildren(
       h(
         "div",
@@ -272,7 +287,7 @@ export class KeyHistory {
           "button",
           {
             class: "primary writes",
-            disabled: !undo && (!old || same),
+            disabled: !this.canRestore,
             onclick: () =>
               this.#restore(undo ? before : old, then, seen).then(() => this.#choose(change, withNow)),
           },

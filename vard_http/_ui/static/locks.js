@@ -117,7 +117,8 @@ export class Locks {
     this.limit.say(describeCut(report));
     setText(this.count, plural(report.lease_count, "lease") + readable);
     this.body.hidden = false;
-    setProblem(this.problem, "");
+    const { outage } = this.v3.cluster;
+    setProblem(this.problem, outage ? `${outage}. What is shown may be stale.` : "");
   }
 
   #describeSince(since) {

@@ -61,7 +61,7 @@ export const attempt = (cluster, { what, api }, send) =>
     const why = `${what} needs a user with that permission.`;
     while (result.is === "forbidden" && (await signIn(cluster, { api, why })))
       result = await outcomeOf(send);
-    if (cluster.hasFormerUser) noticeAfterReload(...describe(what, result));
+    if (cluster.hasFormerUser) noticeAfterReload("action", ...describe(what, result));
     return result;
   });
 

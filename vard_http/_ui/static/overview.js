@@ -431,9 +431,9 @@ export class Overview {
 function stateText(member) {
   const { status } = member;
   if (member.responding) return member.learner ? "Learner" : status.role;
-  if (member.lostAt && status)
-    return `no response for ${duration((Date.now() - member.lostAt) / 1000)}`;
-  return status || !member.clientURLs?.length ? "no response" : "connecting";
+  if (!member.hasStarted) return "not started yet";
+  if (!status) return member.lostAt ? "no response" : "connecting";
+  return `no response for ${duration((Date.now() - member.lostAt) / 1000)}`;
 }
 
 function contactText(ms) {

@@ -6,11 +6,12 @@
 import { reason } from "./cluster.js";
 // `h(tag, attributes, ...children)` creates an HTML element.
 import { buttons, dialog, h, notice, setText } from "./dom.js";
+import { keep, recall } from "./tabstore.js";
 import { encoded } from "./text.js";
 
-// Session storage belongs to one tab and origin. v2 has no tokens, so it must hold the password.
-const SESSION_KEY = `vard-session ${new URL(".", import.meta.url).pathname}`;
-const NOTICE_KEY = `${SESSION_KEY} notice`;
+// v2 has no tokens, so the kept session must hold the password.
+const SESSION = "session";
+const PENDING_NOTICE = "notice";
 // Maps each API to the field of the cluster that holds its credential.
 const FIELDS = { v2: "authorization", v3: "token" };
 const NOBODY = { user: "", password: undefined, authorization: null, token: null };
@@ -23,18 +24,6 @@ const renewals = {};
 
 // Returns the Authorization header for HTTP Basic authentication.
 export const basic = ({ user, password }) => `Basic ${btoa(encoded(`${user}:${password}`))}`;
-
-// Writes to the session storage, or removes `key` for an empty text. Returns the previous text.
-function swap(key, text) {
-  try {
-    const previous = sessionStorage.getItem(key);
-    if (text) sessionStorage.setItem(key, text);
-    else sessionStorage.removeItem(key);
-    return previous;
-  } catch {
-    return null; // The browser forbids it, so a reload signs out.
-  }
-}
 
 // Checks a password with one API, and changes nothing. Returns the `credential` for requests, or
 // else the `refusal`. Throws if the API cannot tell.
@@ -62,7 +51,8 @@ async function authenticate(cluster, given, needed) {
     ...(v3 && { v3: await logIn(cluster, "v3", given) }),
   };
   const deciding = needed in logins ? [logins[needed]] : Object.values(logins);
-  if (!deciding.some(({ credential }) => credential)) throw new Error(deciding[0].refusal);
+  if (!deciding.some(({ credential }) => credential))
+    throw Object.assign(new Error(deciding[0].refusal), { isRefusal: true });
   return { ...given, authorization: logins.v2?.credential, token: logins.v3?.credential };
 }
 
@@ -74,7 +64,7 @@ function adopt(cluster, session) {
   const isNamesake = cluster.user && password !== cluster.password;
   Object.assign(cluster, { user, password, authorization, token });
   if (isNamesake || (former && former !== (user || cluster.certificate))) cluster.hasFormerUser = true;
-  swap(SESSION_KEY, user && JSON.stringify({ user, password }));
+  keep(SESSION, user ? { user, password, authorization, token } : null);
   showLimits(cluster);
   cluster.dispatchEvent(new Event("credentials"));
 }
@@ -85,29 +75,33 @@ function showLimits({ user, auth, authorization, token }) {
   notice("session", isLimited ? text : "");
 }
 
-// Shows a notice once the page has been loaded again.
-export const noticeAfterReload = (text, kind) => swap(NOTICE_KEY, JSON.stringify([text, kind]));
+// Shows a notice once the page has been loaded again. It takes the arguments of `notice`.
+export const noticeAfterReload = (id, text, kind) => keep(PENDING_NOTICE, [id, text, kind]);
 
-// Signs in again after a reload, if the password is still valid.
+// Signs in again after a reload. Only a refusal of the password ends the session. While the cluster
+// cannot check it, the page goes on with the credentials that it had.
 export async function resumeSession(cluster) {
   cluster.addEventListener("unauthorized", () => renew(cluster, "v2"));
-  const pending = JSON.parse(swap(NOTICE_KEY, ""));
-  if (pending) notice("action", ...pending);
-  const saved = swap(SESSION_KEY, "");
+  const pending = recall(PENDING_NOTICE);
+  keep(PENDING_NOTICE, null);
+  if (pending) notice(...pending);
+  const saved = recall(SESSION);
   if (!saved) return;
-  swap(SESSION_KEY, saved);
-  const given = JSON.parse(saved);
   try {
-    Object.assign(cluster, await authenticate(cluster, given));
-    showLimits(cluster);
+    Object.assign(cluster, cluster.leader ? await authenticate(cluster, saved) : saved);
   } catch (error) {
-    swap(SESSION_KEY, "");
-    notice("session", `${given.user} is not signed in again: ${error.message}`, "warn");
+    if (error.isRefusal) {
+      keep(SESSION, null);
+      notice("session", `${saved.user} is not signed in again: ${error.message}`, "warn");
+      return;
+    }
+    Object.assign(cluster, saved);
   }
+  showLimits(cluster);
 }
 
 // Checks the password again after `api` has rejected a request. If no API accepts it any more, the
-// user is signed out. An API that cannot tell ends nothing.
+// user is signed out. An API that cannot tell ends nothing, and the result is then its error.
 export function renew(cluster, api) {
   const { user, password } = cluster;
   if (!cluster[FIELDS[api]]) return Promise.resolve();
@@ -119,10 +113,10 @@ export function renew(cluster, api) {
     adopt(cluster, NOBODY);
     const text = `${user} is signed out: ${refusal}.`;
     notice("session", text, "warn");
-    noticeAfterReload(text, "warn");
+    noticeAfterReload("session", text, "warn");
   };
   renewals[api] ??= logIn(cluster, api, { user, password })
-    .then(apply, () => null)
+    .then(apply, (error) => error)
     .finally(() => delete renewals[api]);
   return renewals[api];
 }
@@ -133,7 +127,9 @@ export async function withToken(cluster, send, isStale) {
   const { token } = cluster;
   const response = await send();
   if (!token || !isStale(response)) return response;
-  if (cluster.token === token) await renew(cluster, "v3");
+  const failure = cluster.token === token && (await renew(cluster, "v3"));
+  // The response would blame the user's credentials.
+  if (failure && !response.ok) throw failure;
   return cluster.token && cluster.token !== token ? send() : response;
 }
 
@@ -151,6 +147,7 @@ export async function signIn(cluster, { api, why, offersSignOut = false }) {
     const message = h("p", { class: "message bad", role: "alert" });
     const submit = (event) => {
       event.preventDefault();
+      setText(message, "");
       authenticate(cluster, { user: user.value, password: password.value }, api).then(
         close,
         (error) => setText(message, error.message),

@@ -214,6 +214,20 @@ def test_lagging_member_is_reported(missing: int, level: Level) -> None:
     ]
 
 
+def test_a_member_that_a_new_leader_has_not_reached_lacks_only_the_new_entries() -> None:
+    leader = healthy_metrics(1, commit=9000, applied=9000, match={"2a": 9000, "3a": 0})
+    cut_off = healthy_metrics(3, commit=8968, applied=8968)
+    assert snapshot(leader, healthy_metrics(2), cut_off).lag(cut_off) == 32
+
+
+@pytest.mark.parametrize(("elections", "warned"), [(1, False), (2, True)])
+def test_a_new_term_is_no_warning_after_a_transfer(elections: int, warned: bool) -> None:
+    before = snapshot(*(healthy_metrics(number, term=5, elections=1) for number in (1, 2, 3)))
+    later = (healthy_metrics(number, term=6, elections=elections) for number in (1, 2, 3))
+    findings = rules.check_term(observation_from(before, snapshot(*later, at=2.0)))
+    assert bool(problems(list(findings))) == warned
+
+
 def test_unapplied_entries_are_reported() -> None:
     reported = problems(
         list(
