@@ -119,7 +119,7 @@ class Leadership:
         self._metrics.leaders.append((changed_at, raft.term, self.leader))
         if self.leader != NOBODY:
             self._metrics.leader_changes += 1
-            if not self.was_transferred and self._me in raft.state.voters:
+            if not self.was_transferred and self._me in raft.state.configuration.voters:
                 self._metrics.elections += 1
                 self._metrics.election_times.append(now)
             self.elected_at = self._clock.monotonic()

@@ -287,6 +287,7 @@ def test_leaders_change(tmp_path, monkeypatch):
             for _ in range(4):
                 former = cluster.leader
                 former.partition()
+                wait_until(lambda former=former: cluster.leader is not former)
                 former.heal()
         drill.finds("term.changed", "term.recent-elections")
 

@@ -2,6 +2,7 @@
 
 import base64
 import contextlib
+import itertools
 import json
 from typing import NamedTuple
 from urllib.parse import quote
@@ -68,6 +69,21 @@ class OtherClient:
         else:
             self._until_served("PUT", f"/v2/keys{quote(key)}", f"value={quote(value, safe='')}")
 
+    def delete_all(self, api, directory):
+        if api == 3:
+            self.v3.delete(directory + b"/", prefix=True)
+        else:
+            self._until_served("DELETE", f"/v2/keys{quote(directory)}?recursive=true")
+
+    def make_directory(self, key):
+        self._until_served("PUT", f"/v2/keys{quote(key)}?dir=true")
+
+    def revision(self, api):
+        if api == 3:
+            return self.v3.range("/none").revision
+        response = self._until_served("PUT", "/v2/keys/_barrier")
+        return json.loads(response.body)["node"]["modifiedIndex"]
+
     def read(self, api, directory):
         """Returns the keys below a directory, after all writes that are under way."""
         self.put(2, b"/_barrier", b"")
@@ -91,6 +107,31 @@ class OtherClient:
         response = wait_until(send, "a leader")
         assert response.status < 300, response.body
         return response
+
+
+def is_write(request):
+    """Returns False for the two requests to a path of writes that only ask for a permission."""
+    is_check = "prevIndex=9007199254740991" in request.url
+    return not (is_check or '{"failure"' in (request.post_data or ""))
+
+
+@contextlib.contextmanager
+def writes_held(page, after):
+    """Lets `after` writes of the page pass, and yields the list of the later ones, which wait."""
+    held = []
+    numbers = itertools.count()
+
+    def intercept(route):
+        if is_write(route.request) and next(numbers) >= after:
+            held.append(route)
+        else:
+            route.continue_()
+
+    for pattern in _WRITES:
+        page.route(pattern, intercept)
+    yield held
+    for pattern in _WRITES:
+        page.unroute(pattern)
 
 
 class Fault:
@@ -119,8 +160,7 @@ class Fault:
 
     def _intercept(self, route):
         request = route.request
-        # These two only ask for a permission.
-        if "prevIndex=9007199254740991" in request.url or '{"failure"' in (request.post_data or ""):
+        if not is_write(request):
             return route.continue_()
         self._remaining -= 1
         if self._remaining != -1 or self.kind is None:

@@ -134,6 +134,24 @@ def test_a_member_that_is_not_added_is_called_refused_and_its_urls_stay(browser)
             expect(page.locator(".members tbody tr")).to_have_count(3)
 
 
+def test_a_member_that_has_not_started_is_named_by_its_peer_urls(server, page):
+    url = server.endpoint.client_url  # No other member is reached there.
+    call_v3(server, "cluster/member/add", {"peerURLs": [url], "isLearner": True})
+    row = page.locator(".members tbody tr").filter(has_text="not started yet")
+    expect(row).to_contain_text(url)
+    row.get_by_role("button", name="Remove").click()
+    expect(page.get_by_role("dialog")).to_contain_text(url)
+
+
+def test_storage_opens_on_the_api_that_has_keys_and_says_where_they_are(server, page):
+    put(server, "/shop/colour", "red")
+    page.reload()
+    page.click("#tab-storage")
+    expect(records(page, "Largest keys")).to_contain_text(["/shop/colour"])
+    press(page.locator("#view-storage"), "v3")
+    expect(page.locator("#view-storage")).to_contain_text("No keys in v3. Choose v2 above")
+
+
 def test_a_point_in_time_is_read_as_history_prints_it(server, page):
     put_v3(server, b"/app/key", b"first")
     later = int(time.time()) + 2  # History prints whole seconds.
@@ -308,6 +326,12 @@ def test_a_changed_password_ends_the_session_in_the_header_too(server, browser):
         page.click("#tab-keys")
         expect_user(page, "Sign in")
         expect(page.locator("#notices")).to_contain_text("ann is signed out")
+        page.click("#sign-in")
+        page.get_by_label("User").fill("ann")
+        page.get_by_label("Password").fill("new")
+        page.keyboard.press("Enter")
+        expect_user(page, "ann")
+        expect(page.locator("#notices")).not_to_contain_text("signed out")
 
 
 def test_a_deleted_v2_directory_has_a_point_in_time_of_its_own(server, page):

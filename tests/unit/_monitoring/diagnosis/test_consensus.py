@@ -70,7 +70,7 @@ def test_unstarted_member_is_a_warning() -> None:
         results={**polled.results, "2a": PollFailure("has not started yet")},
     )
     findings = list(rules.check_health(observation_from(polled, polled)))
-    assert problems(findings) == [(WARN, "2a", "has not started yet")]
+    assert problems(findings) == [(WARN, "2a", f"has not started yet at {absent.peer_urls[0]}")]
     assert "--initial-cluster-state existing" in findings[0].advice
 
 
