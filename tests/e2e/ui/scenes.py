@@ -154,7 +154,7 @@ def find_again(visit, view):
         expect(visit.dialog).to_contain_text(re.compile("changed since|Nothing can be restored"))
     _show_moment(visit, str(then))
     view.submit("Restore everything")
-    expect(view.root.locator(".directory tbody tr")).to_have_count(2)
+    expect(view.root.locator(".directory").get_by_role("link", name="value")).to_be_visible()
     assert visit.other.read(view.api, visit.top) == visit.model[view.api]
 
 

@@ -2,7 +2,6 @@
 
 import { mapConcurrently } from "./concurrency.js";
 import { rendered } from "./diff.js";
-// `h(tag, attributes, ...children)` creates an HTML element.
 import { h } from "./dom.js";
 import { hex } from "./leases.js";
 import { Limit } from "./limit.js";

@@ -2,7 +2,6 @@
 // deletes nothing until all is copied. An action that has stopped halfway can be repeated.
 
 import { completeSubtree, forEachNode, requirePermission, ttlOf, withRemainder } from "./bulk.js";
-// `h(tag, attributes, ...children)` creates an HTML element.
 import { button, buttons, dialog, h } from "./dom.js";
 import { directoryOf, isInSubtree, relocate } from "./dump.js";
 import { NameField } from "./escapes.js";

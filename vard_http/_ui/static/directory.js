@@ -1,7 +1,6 @@
 // Shows a v2 directory, or one level below a v3 prefix, as a table that the user can sort
 // and filter.
 
-// `h(tag, attributes, ...children)` creates an HTML element.
 import { PLAIN, h, onPress, setText, syncChildren } from "./dom.js";
 import { withLiteral } from "./escapes.js";
 import { Limit } from "./limit.js";

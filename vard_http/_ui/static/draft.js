@@ -1,7 +1,6 @@
 // Edits and saves the value and the TTL of the editor's key. Every write is a compare-and-swap, so
 // that a concurrent change is never overwritten silently.
 
-// `h(tag, attributes, ...children)` creates an HTML element.
 import { NUMBER, button, h } from "./dom.js";
 import { USE_KUBECTL, isOwned } from "./kubernetes.js";
 import { Manifest } from "./manifest.js";

@@ -4,7 +4,6 @@
 import { copyOrRename } from "./copy.js";
 import { deleteShown } from "./deletion.js";
 import { Directory } from "./directory.js";
-// `h(tag, attributes, ...children)` creates an HTML element.
 import { button, confirm, h, setText } from "./dom.js";
 import { Draft } from "./draft.js";
 import { directoryOf } from "./dump.js";

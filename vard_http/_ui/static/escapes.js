@@ -2,7 +2,6 @@
 // field began with bytes that are not text, or the user has turned escapes on. Text that only
 // looks for something is tried both ways.
 
-// `h(tag, attributes, ...children)` creates an HTML element.
 import { PLAIN, h } from "./dom.js";
 import { encoded, hasEscape, unescapeBytes } from "./text.js";
 

@@ -1,6 +1,5 @@
 // Shows the live event table, newest first, with a filter and a pause button.
 
-// `h(tag, attributes, ...children)` creates an HTML element.
 import { PLAIN, button, h, onPress, setProblem, setText, syncChildren } from "./dom.js";
 import { isInSubtree } from "./dump.js";
 import { readingsOf, withLiteral } from "./escapes.js";

@@ -2,7 +2,6 @@
 // a button that restores an old value.
 
 import { difference, rendered } from "./diff.js";
-// `h(tag, attributes, ...children)` creates an HTML element.
 import { button, h, onPress, setProblem, setText, syncChildren } from "./dom.js";
 import { describeObject, isOwned } from "./kubernetes.js";
 import { renderLease } from "./leases.js";

@@ -1,6 +1,5 @@
 // The Keys view. It connects the search field, the list and the editor, and keeps the URL current.
 
-// `h(tag, attributes, ...children)` creates an HTML element.
 import { button, h, setProblem, setText } from "./dom.js";
 import { Editor } from "./editor.js";
 import { resolveName } from "./escapes.js";

@@ -1,7 +1,6 @@
 // The Locks view: who holds each v3 lock and lease, since when and for how
 // much longer, and who waits. The user can revoke a lease there.
 
-// `h(tag, attributes, ...children)` creates an HTML element.
 import { PLAIN, confirm, h, notice, setProblem, setText } from "./dom.js";
 import { lookUp } from "./escapes.js";
 import { hex, keyLinks, lockOf } from "./leases.js";

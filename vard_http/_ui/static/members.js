@@ -2,7 +2,6 @@
 // explains its effect on the quorum.
 
 import { reason } from "./cluster.js";
-// `h(tag, attributes, ...children)` creates an HTML element.
 import { PLAIN, buttons, confirm, dialog, h, notice } from "./dom.js";
 import { plural } from "./measure.js";
 import { attempt, describe, runAction } from "./outcome.js";

@@ -2,7 +2,6 @@
 // busiest clients, the member table, the election timeline and the charts.
 
 import { LineChart, sparkline } from "./charts.js";
-// `h(tag, attributes, ...children)` creates an HTML element.
 import { h, setText } from "./dom.js";
 import { bytes, duration, integer, rate, seconds, shortSeconds } from "./measure.js";
 import { addMember, moveLeader, removeMember } from "./members.js";

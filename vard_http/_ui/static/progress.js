@@ -1,6 +1,5 @@
 // Shows how far an action on many keys has come, and lets the user stop it.
 
-// `h(tag, attributes, ...children)` creates an HTML element.
 import { button, h, setText } from "./dom.js";
 import { integer } from "./measure.js";
 

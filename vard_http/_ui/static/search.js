@@ -1,6 +1,5 @@
 // The search field of the Keys view, and the results of its search.
 
-// `h(tag, attributes, ...children)` creates an HTML element.
 import { PLAIN, h, setText } from "./dom.js";
 import { isInSubtree } from "./dump.js";
 import { Limit } from "./limit.js";

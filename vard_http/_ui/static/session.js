@@ -4,7 +4,6 @@
 // therefore set on the cluster, and app.js loads the page again as soon as that loses nothing.
 
 import { reason } from "./cluster.js";
-// `h(tag, attributes, ...children)` creates an HTML element.
 import { buttons, dialog, h, notice, setText } from "./dom.js";
 import { keep, recall } from "./tabstore.js";
 import { encoded } from "./text.js";

@@ -1,7 +1,6 @@
 // The Storage view, which shows what fills either API's store: the keys as a
 // tree split at "/", the same as a treemap, and the largest keys.
 
-// `h(tag, attributes, ...children)` creates an HTML element.
 import { h, setProblem, setText } from "./dom.js";
 import { directoryOf } from "./dump.js";
 import { bytes, clock, integer, plural } from "./measure.js";

@@ -10,7 +10,6 @@ import {
   ttlOf,
   withRemainder,
 } from "./bulk.js";
-// `h(tag, attributes, ...children)` creates an HTML element.
 import { buttons, dialog, h, notice, setText } from "./dom.js";
 import { parseDump, relocate, rootOf, writeDump } from "./dump.js";
 import { NameField } from "./escapes.js";

@@ -1,7 +1,6 @@
 // Shows and applies the plan that takes keys back to an earlier time. The server makes the plan.
 
 import { forEachNode, linesOf, listed, requirePermission, withRemainder } from "./bulk.js";
-// `h(tag, attributes, ...children)` creates an HTML element.
 import { PLAIN, button, buttons, dialog, h, notice, setText } from "./dom.js";
 import { isOwned } from "./kubernetes.js";
 import { integer, plural } from "./measure.js";
