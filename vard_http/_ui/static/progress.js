@@ -38,6 +38,7 @@ export class Progress extends EventTarget {
     Object.assign(this, { label, total, done: 0 });
     this.element.hidden = false;
     this.advance(0);
+    this.element.scrollIntoView({ block: "nearest" });
   }
 
   // Counts finished steps, and dispatches "change".
