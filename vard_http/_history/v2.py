@@ -102,7 +102,7 @@ async def read_v2_past(
 async def _added_directories(
     query: HistoryQuery, state: StoreSnapshot, existed: Container[bytes]
 ) -> tuple[bytes, ...]:
-    """Returns some of a Past's `added_directories`. Those that `existed` were only created again."""
+    """Returns some of a Past's `added_directories`. Those that `existed` were created again."""
     added: list[bytes] = []
     size = 0
     for number, (key, node) in enumerate(_nodes(query, state.root), 1):

@@ -127,7 +127,7 @@ class Metrics:
     def __init__(self) -> None:
         self.leader_changes = 0
         self.elections = 0
-        """Counts the leader changes other than transfers. A learner cannot tell, and counts none."""
+        """Counts the leader changes other than transfers. A learner cannot tell, so it has 0."""
         self.election_times: deque[int] = deque(maxlen=LEADER_HISTORY_ENTRIES)
         """Has the time.time_ns() of the latest of these."""
         self.leaders: deque[tuple[int, int, int]] = deque(maxlen=LEADER_HISTORY_ENTRIES)
