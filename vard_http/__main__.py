@@ -33,8 +33,8 @@ class _Terminated(SystemExit):
 
 def main() -> int:
     """Runs `vard-http` and returns its exit status."""
-    # sqlite-utils imports these if they are installed, which wastes 10 MB or more.
-    for unused in ("numpy", "pandas"):
+    # sqlite-utils and structlog import these if they are installed, which wastes 10 MB or more.
+    for unused in ("numpy", "pandas", "greenlet"):
         sys.modules.setdefault(unused, None)  # type: ignore[arg-type]  # None blocks it
     # structlog imports rich for tracebacks in colour, which takes 60 ms. The log has no colours.
     return _run("vard_http._cli.main", without="rich", is_server=_is_server(sys.argv[1:]))

@@ -5,15 +5,16 @@ The modules, the loaded data and the key index never become garbage. But a full 
 `gc.freeze` moves all existing objects to a generation that is never traversed.
 """
 
-import asyncio
 import ctypes
 import gc
 from collections.abc import Iterator
 from contextlib import contextmanager
+from types import FunctionType
 from typing import Final
 
 from vard_http._statemachine.mvcc.log.apply import V3Applier
 from vard_http._util.memory_limit import is_small_limit
+from vard_http._util.periods import next_period
 
 NEW_CHUNKS_PER_FREEZE: Final = 32
 """The heap is frozen again each time the index has grown by this many chunks of keys."""
@@ -54,6 +55,19 @@ def tune_allocation(limit_bytes: int = 0) -> None:
             mallopt(_M_ARENA_MAX, 1)
 
 
+def drop_annotations() -> None:
+    """Frees the annotations of all functions, which take 6 MiB and serve only the type checker.
+
+    Python keeps a second function for each, which would evaluate them. The memory does not go back
+    to the system, so call this before further imports. Classes keep theirs, which define messages.
+    """
+    gc.unfreeze()  # Frozen objects are not listed.
+    for each in gc.get_objects():
+        if type(each) is FunctionType:
+            each.__annotate__ = None
+    gc.freeze()
+
+
 @contextmanager
 def frozen_afterwards() -> Iterator[None]:
     """Suspends garbage collection during the block, and then freezes the heap."""
@@ -69,7 +83,7 @@ async def freeze_growing_index(applier: V3Applier) -> None:
     """Freezes the heap whenever the key index has grown enough, until cancelled."""
     frozen_chunks = applier.index_chunks
     while True:
-        await asyncio.sleep(CHECK_INTERVAL_SECONDS)
+        await next_period(CHECK_INTERVAL_SECONDS)
         chunks = applier.index_chunks
         frozen_chunks = min(frozen_chunks, chunks)
         if chunks >= frozen_chunks + NEW_CHUNKS_PER_FREEZE:

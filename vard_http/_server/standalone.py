@@ -7,11 +7,14 @@ garbage collector, and notifications to systemd.
 import asyncio
 import gc
 import importlib
+import os
 import signal
+from collections.abc import Iterator
+from contextlib import contextmanager
 
 from vard_http._config import Config
 from vard_http._server.default_directory import choose_data_dir
-from vard_http._server.heap import freeze_growing_index, frozen_afterwards
+from vard_http._server.heap import drop_annotations, freeze_growing_index, frozen_afterwards
 from vard_http._server.member import Member
 from vard_http._server.ports import log_start
 from vard_http._server.process import (
@@ -38,7 +41,7 @@ async def run_member(config: Config) -> signal.Signals | None:
     log_start(config)
     prepare_process(config)
     # The application belongs to the idle size, although the member needs it only later.
-    importlib.import_module("vard_http._api.aiohttp_app.app")
+    _import_application()
     member = Member(config, measure_idle_bytes())
     while True:
         try:
@@ -49,6 +52,29 @@ async def run_member(config: Config) -> signal.Signals | None:
             member = successor
         # The old state is frozen, and would otherwise stay in memory beside the new one.
         gc.unfreeze()
+
+
+def _import_application() -> None:
+    """Imports the aiohttp application with as little memory as possible."""
+    drop_annotations()
+    # The import loads the system's authorities twice, for aiohttp's client, which no member uses.
+    with _environment_variable("SSL_CERT_FILE", os.devnull):
+        importlib.import_module("vard_http._api.aiohttp_app.app")
+    drop_annotations()
+
+
+@contextmanager
+def _environment_variable(name: str, value: str) -> Iterator[None]:
+    """Sets a variable during the block. No other thread may run meanwhile."""
+    previous = os.environ.get(name)
+    os.environ[name] = value
+    try:
+        yield
+    finally:
+        if previous is None:
+            del os.environ[name]
+        else:
+            os.environ[name] = previous
 
 
 async def _run_once(member: Member) -> signal.Signals | None:

@@ -2,7 +2,7 @@
 
 import re
 from html import escape
-from importlib.resources import files
+from pathlib import Path
 from typing import Final
 
 from vard_http._api.common.request import (
@@ -55,8 +55,7 @@ def _headers(name: bytes, *more: tuple[bytes, bytes]) -> Headers:
 
 
 _SOURCES: Final = {
-    file.name.encode(): file.read_bytes()
-    for file in files(__package__).joinpath("static").iterdir()
+    file.name.encode(): file.read_bytes() for file in Path(__file__).with_name("static").iterdir()
 }
 
 FILES: Final = {
