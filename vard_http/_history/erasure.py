@@ -28,6 +28,7 @@ from vard_http._statemachine.purges import PurgeApplier
 from vard_http._storage import StorageError
 from vard_http._util.files import atomic_write
 from vard_http._util.logger import Logger
+from vard_http._util.periods import next_period
 
 log = Logger("history")
 
@@ -69,7 +70,7 @@ class HistoryEraser:
     async def run(self) -> None:
         """Erases every new purge, until the task is cancelled."""
         while True:
-            await asyncio.sleep(RETRY_SECONDS if self.error else POLL_SECONDS)
+            await (asyncio.sleep(RETRY_SECONDS) if self.error else next_period(POLL_SECONDS))
             index = self._purges.index
             if index in (0, self.erased):
                 continue

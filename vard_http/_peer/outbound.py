@@ -3,7 +3,7 @@
 As in etcd, there are two connections to each peer. The bulk connection carries entries, snapshot
 chunks and proposals, in order and with one frame per message. Heartbeats, votes and replies use the
 control connection, so that they never wait behind a large message. The bulk connection has the flow
-control of stream.py.
+control of stream.py, which costs an acknowledgement, so an idle leader's heartbeats avoid it.
 """
 
 import asyncio
@@ -38,6 +38,8 @@ RESUME_SECONDS = 10.0
 """A stream is given up after this long without a connection, as its proposals have timed out."""
 STALL_SECONDS = 30.0
 """A connection is closed if no byte is acknowledged for this long. A proxy hides that from TCP."""
+IDLE_STREAM_SECONDS = 1.0
+"""An idle stream gets a heartbeat this often, which shows a stall and measures the round trip."""
 INBOUND_CHECK_SECONDS = 1.0
 ONE_WAY_SECONDS = 4.0
 """Connections that work in only one direction are reported after this long."""
@@ -50,14 +52,6 @@ MAX_BUFFER_BYTES = 32 << 20
 
 GONE = 410
 """Peers reject the handshake of a removed member with this HTTP status."""
-
-
-def _is_bulk(message: AnyMessage) -> bool:
-    """Returns whether `message` must stay in order with entries, snapshot chunks and proposals."""
-    if type(message) is AppendEntries:
-        # An empty append with a log position must not overtake the entries before it.
-        return bool(message.entries or message.prev_log_index)
-    return type(message) is InstallSnapshot or type(message) is Propose
 
 
 def _is_writable(transport: asyncio.Transport) -> bool:
@@ -99,6 +93,7 @@ class Peer:
         self._transports: tuple[asyncio.Transport, asyncio.Transport] | None = None
         """The control and the bulk connection. Either both are open, or neither."""
         self._stream: OutgoingStream | None = None
+        self._acknowledged_at = -math.inf
         self.is_reverse = False
         """True if the latest connections were offered by the peer."""
         self._disconnected_at = clocks.monotonic()
@@ -115,7 +110,7 @@ class Peer:
         sent = 0
         small = []
         for message in messages:
-            if not _is_bulk(message):
+            if not self._is_bulk(message):
                 small.append(message)
             elif self._stream is None:
                 self.lost_messages += 1
@@ -124,6 +119,21 @@ class Peer:
         if small:
             sent += self._write(control, small)
         return sent
+
+    def _is_bulk(self, message: AnyMessage) -> bool:
+        """Returns whether `message` must stay in order with entries, chunks and proposals."""
+        if type(message) is not AppendEntries:
+            return type(message) is InstallSnapshot or type(message) is Propose
+        if message.entries:
+            return True
+        # An empty append with a log position must not overtake the entries before it.
+        return bool(message.prev_log_index) and not self._may_skip_stream()
+
+    def _may_skip_stream(self) -> bool:
+        """Returns whether the peer has received the whole stream, and has done so recently."""
+        stream = self.stream
+        is_recent = clocks.monotonic() - self._acknowledged_at < IDLE_STREAM_SECONDS
+        return stream is not None and not stream.backlog and is_recent
 
     def ping(self) -> None:
         """Sends an empty frame, by which the peer hears from this member if Raft is silent."""
@@ -163,7 +173,8 @@ class Peer:
 
     def _on_acknowledged(self, offset: int) -> None:
         if self._stream is not None and self._transports is not None:
-            self._stream.acknowledge(offset, clocks.monotonic())
+            self._acknowledged_at = clocks.monotonic()
+            self._stream.acknowledge(offset, self._acknowledged_at)
             self._flush(self._stream)
 
     def discard_unsent(self) -> None:

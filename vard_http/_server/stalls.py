@@ -1,7 +1,7 @@
 """Measures stalls of the event loop and finds the code that causes them.
 
 During a stall the member handles neither requests nor heartbeats. The loop updates a timestamp
-every TICK_INTERVAL_SECONDS. A thread checks it at the same rate and, if it is stale, samples the
+every TICK_INTERVAL_SECONDS. A thread wakes up when it would be stale and, if it is, samples the
 loop's stack. A stall's duration is known only after it has ended.
 """
 
@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Final
 from vard_http._api.http.metrics import family
 from vard_http._util import clocks, threads
 from vard_http._util.logger import Logger
+from vard_http._util.periods import seconds_to_next
 
 if TYPE_CHECKING:
     from prometheus_client import Metric
@@ -24,6 +25,9 @@ log = Logger("server")
 TICK_INTERVAL_SECONDS: Final = 0.05
 MIN_STALL_SECONDS: Final = 0.1
 """A shorter delay does not count as a stall."""
+
+_STALE_SECONDS: Final = MIN_STALL_SECONDS + TICK_INTERVAL_SECONDS / 2
+"""The stack is sampled this long after a tick, shortly before the delay counts as a stall."""
 
 LOG_INTERVAL_SECONDS: Final = 60.0
 """At most one stall is logged in this interval."""
@@ -51,17 +55,23 @@ class StallMonitor:
         )
         sampler.start()
         self._last_tick = clocks.monotonic()
+        loop = asyncio.get_running_loop()
+        self._tick(loop)
         try:
-            while True:
-                await asyncio.sleep(TICK_INTERVAL_SECONDS)
-                now = clocks.monotonic()
-                if now - self._last_tick > TICK_INTERVAL_SECONDS + MIN_STALL_SECONDS:
-                    self._record(now, now - self._last_tick - TICK_INTERVAL_SECONDS)
-                self._last_tick = now
-                self._location = ""
+            await loop.create_future()
         finally:
+            self._timer.cancel()
             stopped.set()
             sampler.join()
+
+    def _tick(self, loop: asyncio.AbstractEventLoop) -> None:
+        """Is an idle member's most frequent work, so it is a callback and not a step of a task."""
+        self._timer = loop.call_later(seconds_to_next(TICK_INTERVAL_SECONDS), self._tick, loop)
+        now = clocks.monotonic()
+        if now - self._last_tick > TICK_INTERVAL_SECONDS + MIN_STALL_SECONDS:
+            self._record(now, now - self._last_tick - TICK_INTERVAL_SECONDS)
+        self._last_tick = now
+        self._location = ""
 
     def _record(self, now: float, seconds: float) -> None:
         location = self._location or UNKNOWN_LOCATION
@@ -74,8 +84,10 @@ class StallMonitor:
 
     def _sample_stack(self, loop_thread_id: int, stopped: threads.Event) -> None:
         """Runs in a thread and samples the loop's location once per stall."""
-        while not stopped.wait(TICK_INTERVAL_SECONDS):
-            if not self._location and clocks.monotonic() - self._last_tick > MIN_STALL_SECONDS:
+        remaining = _STALE_SECONDS
+        while not stopped.wait(remaining if remaining > 0 else TICK_INTERVAL_SECONDS):
+            remaining = self._last_tick + _STALE_SECONDS - clocks.monotonic()
+            if remaining <= 0 and not self._location:
                 self._location = _location_of(sys._current_frames().get(loop_thread_id))
 
     def metrics(self) -> Iterator[Metric]:

@@ -15,6 +15,7 @@ from vard_http._config.identity import format_id
 from vard_http._config.urls import resolve_urls
 from vard_http._replica import ServerReplica
 from vard_http._replica.start import resolve_address
+from vard_http._util.periods import next_period
 
 if TYPE_CHECKING:
     from prometheus_client import Metric
@@ -50,8 +51,8 @@ class _UrlComparison:
                 is_right = await asyncio.to_thread(self._resolves_to_configured, listed)
             self._wrong_urls = None if is_right else listed
             due = loop.time() + RESOLVE_INTERVAL_SECONDS
-            while self._read_listed() == listed and loop.time() < due:  # noqa: ASYNC110
-                await asyncio.sleep(COMPARE_INTERVAL_SECONDS)
+            while self._read_listed() == listed and loop.time() < due:
+                await next_period(COMPARE_INTERVAL_SECONDS)
 
     def _resolves_to_configured(self, urls: Sequence[str]) -> bool:
         """Compares as self-repair does when it looks for this member's entry. It may block."""

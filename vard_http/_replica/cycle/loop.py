@@ -70,6 +70,7 @@ _CONGESTED_BYTES_PER_SECOND: Final = SLOWED_LINK_BYTES_PER_SECOND // 2
 """A slowed link that is full delivers twice this rate. Responses alone stay far below it."""
 
 _MIN_TIMER_SECONDS: Final = 0.001
+_MAX_TIMER_LAG_SECONDS: Final = 0.05
 
 
 class RaftLoop:
@@ -463,8 +464,8 @@ class RaftLoop:
 class _DeadlineTimer:
     """Calls `wake` at a deadline that changes with almost every Ready cycle.
 
-    Replacing an asyncio timer that often would be expensive. So when the deadline moves further
-    away, the timer is left alone: it fires early, and its owner sets it again.
+    Replacing an asyncio timer that often would be expensive, and a cycle without work even more so.
+    So when the deadline moves further away, the timer is replaced only once it lags far behind.
     """
 
     def __init__(self, clock: Clock, wake: Callable[[], None]) -> None:
@@ -476,7 +477,7 @@ class _DeadlineTimer:
 
     def set(self, deadline: float) -> None:
         """Makes the timer fire no later than `deadline`, in monotonic() seconds."""
-        if self._timer is None or deadline < self._deadline:
+        if self._timer is None or not 0 <= deadline - self._deadline < _MAX_TIMER_LAG_SECONDS:
             self.cancel()
             self.set_if_idle(max(_MIN_TIMER_SECONDS, deadline - self._clock.monotonic()))
             self._deadline = deadline

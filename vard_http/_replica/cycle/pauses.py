@@ -1,9 +1,9 @@
 """Keeps the time in which a member did not run from counting as the silence of other members.
 
 Messages arrive only while the process runs, and only between Ready cycles. So a gap of more than a
-quarter of an election timeout between two cycles counts as only a tenth on the Raft core's clock.
-The rest is a *pause*. Because each gap counts for something, a member that is starved again and
-again still times out.
+quarter of an election timeout between two cycles counts as only an eighth on the Raft core's
+clock. The rest is a *pause*. Because each gap counts for something, a member that is starved again
+and again still times out.
 
 The others may have elected a new leader during a pause, so it does count against a leader. One
 that would have stepped down by the real clock is *suspended*: it appends and decides nothing until
@@ -26,8 +26,11 @@ from vard_http.raft.membership import quorum_contact
 
 _MAX_GAP_TIMEOUTS: Final = 0.25
 
-_COUNTED_GAP_TIMEOUTS: Final = 0.1
-"""Larger steps would end the random timeouts of starved candidates together, and split votes."""
+_COUNTED_GAP_TIMEOUTS: Final = 0.125
+"""Larger steps would end the random timeouts of starved candidates together, and split votes.
+
+It exceeds the usual heartbeat interval, so that an idle follower needs no cycle between heartbeats.
+"""
 
 
 class Pause(NamedTuple):

@@ -13,6 +13,7 @@ from typing import Any, Final
 from vard_http._replica.callbacks import await_callback
 from vard_http._replica.replica import Replica
 from vard_http._storage import StorageError
+from vard_http._util.periods import next_period
 
 SLICE_PAGES: Final = 256
 """One step frees this many pages, which takes about 4 ms."""
@@ -78,7 +79,7 @@ async def keep_file_small(replica: Replica[Any]) -> None:
     """Shrinks the file whenever much of it stays unused, until the task is cancelled."""
     checks = 0
     while True:
-        await asyncio.sleep(CHECK_INTERVAL_SECONDS)
+        await next_period(CHECK_INTERVAL_SECONDS)
         # Under a flood, each snapshot reuses the pages of the last but one.
         free = replica.quota.free_page_bytes - replica.disk.snapshotter.expected_bytes
         is_wasteful = free > MIN_FREE_BYTES and free > replica.storage.file_bytes * FREE_FRACTION

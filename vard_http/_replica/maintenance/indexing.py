@@ -6,6 +6,7 @@ from typing import Any, Final
 from vard_http._replica.replica import Replica
 from vard_http._storage import StorageError
 from vard_http._util import clocks
+from vard_http._util.periods import next_period
 
 CHECK_INTERVAL_SECONDS: Final = 1.0
 
@@ -26,7 +27,7 @@ async def keep_index_stored(replica: Replica[Any]) -> None:
         return clocks.monotonic() - started
 
     while True:
-        await asyncio.sleep(CHECK_INTERVAL_SECONDS)
+        await next_period(CHECK_INTERVAL_SECONDS)
         while storage.index_due and not replica.quota.low_on_space:
             applied = replica.applied
             try:

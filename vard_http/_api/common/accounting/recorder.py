@@ -1,6 +1,5 @@
 """`Accounting`, to which both APIs report their requests."""
 
-import asyncio
 from collections.abc import Callable
 from typing import Final
 
@@ -10,6 +9,7 @@ from vard_http._api.common.accounting.sampling import LARGE_BYTES, Sampler
 from vard_http._api.common.accounting.slow import SlowLog, Thresholds
 from vard_http._api.common.accounting.traffic import Group, Load, TrafficLog
 from vard_http._util import clocks
+from vard_http._util.periods import next_period
 
 TICK_INTERVAL_SECONDS: Final = 1.0
 
@@ -65,7 +65,7 @@ class Accounting:
     async def run(self) -> None:
         """Collects the samples and renews the limits once a second, until it is cancelled."""
         while True:
-            await asyncio.sleep(TICK_INTERVAL_SECONDS)
+            await next_period(TICK_INTERVAL_SECONDS)
             self.collect()
             self.traffic.advance(clocks.monotonic())
             self.slow.tick()

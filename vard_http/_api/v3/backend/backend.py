@@ -33,6 +33,7 @@ from vard_http._statemachine.mvcc.reads.pending import PendingResponse
 from vard_http._statemachine.mvcc.store import MvccStore
 from vard_http._statemachine.mvcc.watch.watch_hub import WatchHub
 from vard_http._util import clocks
+from vard_http._util.periods import seconds_to_next
 from vard_http.raft import NOBODY
 
 TICK_INTERVAL_SECONDS: Final = 0.5
@@ -210,7 +211,7 @@ class V3Backend:
         self.catch_up()
 
     def _tick(self) -> None:
-        self._timer = self._loop.call_later(TICK_INTERVAL_SECONDS, self._tick)
+        self._timer = self._loop.call_later(seconds_to_next(TICK_INTERVAL_SECONDS), self._tick)
         self._memory_limit.refresh(self._replica.clock.monotonic())
         self._compactor.tick()
         self._quota.tick()

@@ -35,6 +35,7 @@ from vard_http._statemachine.mvcc.errors import StatusError
 from vard_http._statemachine.mvcc.log import commands
 from vard_http._util.backoff import Backoff
 from vard_http._util.logger import Logger
+from vard_http._util.periods import next_period
 
 if TYPE_CHECKING:
     from prometheus_client import Metric
@@ -134,7 +135,7 @@ class HashCheck:
     async def _check_when_due(self) -> None:
         try:
             while True:
-                await asyncio.sleep(POLL_INTERVAL_SECONDS)
+                await next_period(POLL_INTERVAL_SECONDS)
                 try:
                     if self.is_due():
                         await self.check()

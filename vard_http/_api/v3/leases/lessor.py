@@ -33,6 +33,7 @@ from vard_http._statemachine.mvcc.keys.retention import Retention
 from vard_http._statemachine.mvcc.lease.lease_expiry import Deadlines, LeaseClock
 from vard_http._statemachine.mvcc.lease.leases import Lease
 from vard_http._statemachine.mvcc.log import commands
+from vard_http._util.periods import seconds_to_next
 from vard_http._util.units import NANOSECONDS_PER_SECOND
 
 LEASE_CHECK_INTERVAL_SECONDS: Final = 0.25
@@ -187,7 +188,7 @@ class Lessor:
         """Starts a quorum round if a lease may expire or a compaction is due."""
         term = self._current_term()
         if term is None or term.is_standby:
-            self._schedule_check()
+            self._schedule_check(seconds_to_next(LEASE_CHECK_INTERVAL_SECONDS))
             return
         compact_to = self._compaction_due()
         if compact_to or len(self._replica.mvcc.leases):
@@ -198,7 +199,7 @@ class Lessor:
             self._confirm(term, partial(self._decide, term, began, compact_to))
         else:
             term.clock.advance(self._monotonic_ns())
-            self._schedule_check()
+            self._schedule_check(seconds_to_next(LEASE_CHECK_INTERVAL_SECONDS))
 
     def _keep_clock_running(self, term: _Term) -> None:
         """Starts further quorum rounds while a check waits for its own.
