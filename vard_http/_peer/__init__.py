@@ -2,8 +2,8 @@
 
 A connection starts with an HTTP upgrade (`handshake`) and then carries msgpack frames (`codec`).
 `transport` routes outgoing messages over the connections of `outbound`, and `inbound` accepts the
-connections of other members. `stream` adapts large transfers to the link, and `reverse` reaches
-members behind NAT.
+connections of other members. `stream` adapts large transfers to the link, `reverse` reaches
+members behind NAT, and `queries` carries short queries beside Raft's messages.
 
 Start with transport.py.
 """

@@ -2,34 +2,51 @@
 
 A frame is a 4-byte big-endian length, followed by a msgpack array of Raft messages. The receiver of
 a stream (stream.py) also sends frames that hold an integer: the offset that it acknowledges.
+A frame that holds a map is a query or its reply (queries.py).
 """
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from typing import Any
 
 import msgspec
 
 from vard_http._util.sizes import MAX_MESSAGE_BYTES
 from vard_http.raft import CONFIGURATION, AnyMessage, AppendEntries, InstallSnapshot, decode_data
+from vard_http.raft.messages import Number
 
 MAX_FRAME_BYTES = MAX_MESSAGE_BYTES
 """A large message always gets a frame of its own."""
 
 _LENGTH_BYTES = 4
 
+
+class Query(msgspec.Struct, tag=True, gc=False):
+    """Stands for a POST to the peer port. The sender chooses `number` to match the reply."""
+
+    number: Number
+    path: bytes
+    body: bytes
+
+
+class Reply(msgspec.Struct, tag=True, gc=False):
+    number: Number
+    status: int
+    body: bytes
+
+
 _encoder = msgspec.msgpack.Encoder()
-_decoder = msgspec.msgpack.Decoder(list[AnyMessage])
-_reply_decoder = msgspec.msgpack.Decoder(list[AnyMessage] | int)
+_decoder = msgspec.msgpack.Decoder(list[AnyMessage] | int | Query | Reply)
 
 
 class FrameError(Exception):
     """The received bytes are not a frame that a correct peer could have sent."""
 
 
-def encode_frame(messages: Sequence[AnyMessage]) -> bytearray:
-    """Returns one frame that holds `messages` in order."""
+def encode_frame(content: Sequence[AnyMessage] | Query | Reply) -> bytearray:
+    """Returns one frame that holds `content`."""
     # Encoding behind the length saves a copy of entries that may have megabytes.
     frame = bytearray(_LENGTH_BYTES)
-    _encoder.encode_into(messages, frame, _LENGTH_BYTES)
+    _encoder.encode_into(content, frame, _LENGTH_BYTES)
     frame[:_LENGTH_BYTES] = (len(frame) - _LENGTH_BYTES).to_bytes(_LENGTH_BYTES, "big")
     return frame
 
@@ -57,13 +74,14 @@ def encode_acknowledgement(offset: int) -> bytes:
 class FrameDecoder:
     """Converts a byte stream into messages, and buffers incomplete frames."""
 
-    def __init__(self, on_acknowledged: Callable[[int], None] | None = None) -> None:
+    def __init__(self, handlers: Mapping[type, Callable[[Any], None]] | None = None) -> None:
         """Starts with an empty buffer.
 
-        Without `on_acknowledged`, an acknowledgement is an invalid frame.
+        A frame that holds no Raft messages goes to the handler of its type: `int`, `Query` or
+        `Reply`. Without one, it is invalid.
         """
         self._buffer = bytearray()
-        self._on_acknowledged = on_acknowledged
+        self._handlers = handlers or {}
 
     @property
     def is_within_frame(self) -> bool:
@@ -97,21 +115,20 @@ class FrameDecoder:
     def _decode(self, frame: memoryview) -> list[AnyMessage]:
         """Decodes and validates the body of one frame. Raises FrameError."""
         try:
-            if self._on_acknowledged is None:
-                messages = _decoder.decode(frame)
-            elif isinstance(content := _reply_decoder.decode(frame), int):
-                self._on_acknowledged(content)
-                return []
-            else:
-                messages = content
-            for message in messages:
-                _check(message)
-            return messages
+            content = _decoder.decode(frame)
+            if type(content) is list:
+                for message in content:
+                    _check(message)
+                return content
         except (msgspec.MsgspecError, UnicodeDecodeError) as error:
             raise FrameError(str(error)) from error
         except RecursionError:
             # msgspec skips unknown fields recursively, however deeply they are nested.
             raise FrameError("a message is nested too deeply") from None
+        if (handler := self._handlers.get(type(content))) is None:
+            raise FrameError(f"this connection carries no frame of type {type(content).__name__}")
+        handler(content)
+        return []
 
 
 def _check(message: AnyMessage) -> None:

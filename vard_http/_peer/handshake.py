@@ -11,6 +11,7 @@ These headers are not etcd's:
 | X-Vard-History | the sender's `IncarnationClaim`, as JSON | |
 | X-Vard-Stream | the stream to continue, or `new` | the stream, and the offset to continue at |
 | X-Vard-Reverse | this is an offer (reverse.py) | offers are accepted from this sender |
+| X-Vard-Queries | | the receiver serves queries (queries.py) |
 
 Only a bulk connection has a stream.
 """
@@ -47,6 +48,7 @@ _STREAM_POSITION = re.compile(r"([0-9a-f]{1,64}) ([0-9]{1,19})")
 NEW_STREAM = "new"
 
 _REVERSE_HEADER = "X-Vard-Reverse: 1\r\n"
+_QUERIES_HEADER = "X-Vard-Queries: 1\r\n"
 _UPGRADE_MISSING = (
     f"this path speaks {PROTOCOL} only: a proxy between peers must use HTTP/1.1 and pass on the"
     " Upgrade and Connection headers (nginx: proxy_http_version 1.1;"
@@ -88,6 +90,7 @@ class Acceptance(msgspec.Struct, frozen=True):
     stream: str = ""
     offset: int = 0
     accepts_offers: bool = False
+    serves_queries: bool = False
 
 
 class HandshakeRejected(Exception):
@@ -166,6 +169,8 @@ def encode_acceptance(acceptance: Acceptance) -> bytes:
         head += f"X-Vard-Stream: {acceptance.stream} {acceptance.offset}\r\n"
     if acceptance.accepts_offers:
         head += _REVERSE_HEADER
+    if acceptance.serves_queries:
+        head += _QUERIES_HEADER
     return f"{head}\r\n".encode()
 
 
@@ -191,7 +196,9 @@ def parse_response(response: bytes) -> Acceptance:
     if status == "101" and headers.get("upgrade") == PROTOCOL:
         position = _STREAM_POSITION.fullmatch(headers.get("x-vard-stream", ""))
         stream, offset = position.groups() if position else ("", "0")
-        return Acceptance(stream, int(offset), "x-vard-reverse" in headers)
+        return Acceptance(
+            stream, int(offset), "x-vard-reverse" in headers, "x-vard-queries" in headers
+        )
     code = int(status) if _STATUS.fullmatch(status) else 400
     raise HandshakeRejected(code, f"the response was {line!r}: {body.decode('latin-1').strip()}")
 

@@ -7,9 +7,10 @@ from typing import Final, cast
 
 from vard_http._peer import handshake as hs
 from vard_http._peer import log_phrases
-from vard_http._peer.codec import FrameDecoder, FrameError
+from vard_http._peer.codec import FrameDecoder, FrameError, Query
 from vard_http._peer.connection import switch_protocol
 from vard_http._peer.incoming_streams import IncomingStream, IncomingStreams
+from vard_http._peer.queries import IncomingQueries, ServeQuery
 from vard_http._peer.reverse import ReverseConnections
 from vard_http._util import clocks
 from vard_http._util.logger import Logger
@@ -79,6 +80,7 @@ class PeerListener(asyncio.Protocol):
     `receive` gets the sender's id and each message, and `count` its id and the size of each read.
     Any other HTTP request is passed to a protocol that `fallback` creates. All listeners share
     `guard`. `reverse` is None for a connection that this member has offered itself.
+    `serve_query` gets the queries of a control connection.
     """
 
     receive: Receive
@@ -87,7 +89,9 @@ class PeerListener(asyncio.Protocol):
     guard: HandshakeGuard
     count: Count
     reverse: ReverseConnections | None = None
+    serve_query: ServeQuery | None = None
     _stream: IncomingStream | None = None
+    _queries: IncomingQueries | None = None
     _head: bytearray = field(default_factory=bytearray)
     _frames: FrameDecoder | None = None
     _handshake: hs.Handshake | None = None
@@ -107,6 +111,8 @@ class PeerListener(asyncio.Protocol):
     def connection_lost(self, exc: Exception | None) -> None:
         self._end_handshake()
         self.guard.accepted.discard(self)
+        if self._queries is not None:
+            self._queries.close()
         if self._stream is not None:
             self.guard.streams.detach(self._stream, self._transport)
         if self._handshake is not None and self.reverse is not None:
@@ -171,8 +177,12 @@ class PeerListener(asyncio.Protocol):
             self._frames = stream.frames
             acceptance = hs.Acceptance(stream.id, stream.offset, self._accepts_offers)
         else:
-            self._frames = FrameDecoder()
-            acceptance = hs.Acceptance(accepts_offers=self._accepts_offers)
+            if self.serve_query is not None:
+                self._queries = IncomingQueries(self._transport, self.serve_query)
+            self._frames = FrameDecoder(self._queries and {Query: self._queries.receive})
+            acceptance = hs.Acceptance(
+                accepts_offers=self._accepts_offers, serves_queries=self._queries is not None
+            )
         self._transport.write(hs.encode_acceptance(acceptance))
         log.info("peer connected", peer=self._peer)
 

@@ -16,9 +16,10 @@ from dataclasses import dataclass
 from vard_http._dial.errors import describe_error
 from vard_http._peer import handshake as hs
 from vard_http._peer import log_phrases
-from vard_http._peer.codec import FrameDecoder, FrameError, SharedFrames, encode_frame
+from vard_http._peer.codec import FrameDecoder, FrameError, Reply, SharedFrames, encode_frame
 from vard_http._peer.connection import Connection
 from vard_http._peer.dialer import CONNECT_ERRORS, Dialer, Route
+from vard_http._peer.queries import OutgoingQueries
 from vard_http._peer.stream import Bursts, OutgoingStream
 from vard_http._util import clocks, system
 from vard_http._util.backoff import Backoff
@@ -94,6 +95,8 @@ class Peer:
         """The control and the bulk connection. Either both are open, or neither."""
         self._stream: OutgoingStream | None = None
         self._acknowledged_at = -math.inf
+        self.queries: OutgoingQueries | None = None
+        """Is set while the connections are open, if the peer serves queries."""
         self.is_reverse = False
         """True if the latest connections were offered by the peer."""
         self._disconnected_at = clocks.monotonic()
@@ -176,6 +179,10 @@ class Peer:
             self._acknowledged_at = clocks.monotonic()
             self._stream.acknowledge(offset, self._acknowledged_at)
             self._flush(self._stream)
+
+    def _on_reply(self, reply: Reply) -> None:
+        if self.queries is not None:
+            self.queries.receive(reply)
 
     def discard_unsent(self) -> None:
         """Drops the entries and snapshot chunks that still wait for the link."""
@@ -275,7 +282,7 @@ class Peer:
         return True
 
     def _make_reader(self) -> Callable[[Connection, bytes], None]:
-        frames = FrameDecoder(self._on_acknowledged)
+        frames = FrameDecoder({int: self._on_acknowledged, Reply: self._on_reply})
 
         def read(connection: Connection, data: bytes) -> None:
             try:
@@ -310,6 +317,8 @@ class Peer:
     ) -> None:
         """Uses both connections until one of them closes or stalls."""
         self._transports = control.transport, bulk.transport
+        if control.accepted.result().serves_queries:
+            self.queries = OutgoingQueries(control.transport)
         self.active_since = clocks.monotonic()
         self.is_reverse = route.is_reverse
         self._heard_at = -math.inf
@@ -330,6 +339,9 @@ class Peer:
             await asyncio.wait((control.ended, bulk.ended, *tasks), return_when="FIRST_COMPLETED")
         finally:
             self._transports = None
+            if self.queries is not None:
+                self.queries.close()
+                self.queries = None
             self.active_since = None
             self._disconnected_at = clocks.monotonic()
             self.disconnects += 1

@@ -12,6 +12,7 @@ from vard_http._peer.handshake import Handshake
 from vard_http._peer.http_client import PeerHttpClient
 from vard_http._peer.incoming_streams import MAX_UNREAD_BYTES
 from vard_http._peer.outbound import MAX_BUFFER_BYTES, Peer
+from vard_http._peer.queries import OutgoingQueries
 from vard_http._peer.reverse import ReverseConnections
 from vard_http._peer.stream import Bursts, OutgoingStream
 from vard_http.raft.incarnation import IncarnationClaim
@@ -217,6 +218,11 @@ class Transport:
         """Shows a peer that this member runs and reaches it, if they are connected."""
         if (peer := self.peers.get(member)) is not None:
             peer.ping()
+
+    def queries_to(self, member: int) -> OutgoingQueries | None:
+        """Returns what sends queries to a peer, if it is connected and serves them."""
+        peer = self.peers.get(member)
+        return None if peer is None else peer.queries
 
     def active_since(self, member: int) -> float | None:
         """Returns the monotonic() time since which a peer has been connected, or None."""

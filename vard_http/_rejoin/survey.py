@@ -76,7 +76,8 @@ def _is_complete(reports: Reports) -> bool:
 
 async def _ask(client: HttpClient, url: str, query: Query) -> Report | NoReport:
     try:
-        report = REPORTS.decode_reply(*await REPORTS.post(client, url, msgspec.json.encode(query)))
+        response, body = await REPORTS.post(client, url, msgspec.json.encode(query))
+        report = REPORTS.decode_reply(response.status, body)
         return TOO_OLD if _is_too_old(report) else report
     except Unsupported:
         return NoReport(f"status 404, so it is etcd or no member, or it {handshake.TOO_OLD}")

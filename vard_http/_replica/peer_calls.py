@@ -3,6 +3,8 @@
 Every call names its cluster, its incarnation and its addressee in headers. A receiver that differs
 responds with 421 (`_api/http/peers.py`).
 
+A frequent call avoids HTTP where it can, and goes on Raft's connection (`_peer/queries.py`).
+
 Without peer TLS, anyone may reach the peer port. A call that acts for an authorized client is
 therefore *confirmed*: the receiver posts its body back to the sender, at a peer URL from the log,
 and gets 200 only while the sender waits for that very call. The body has a random nonce, so nobody
@@ -20,6 +22,7 @@ import msgspec
 
 from vard_http._dial.errors import describe_error
 from vard_http._dial.http import HttpClient, Request, Response
+from vard_http._peer.queries import OutgoingQueries
 from vard_http._util.randomness import secure_rng
 
 CONFIRM_PATH: Final = b"/vard/insight/confirm"
@@ -68,6 +71,8 @@ class PeerMethod[Query, Reply]:
     """Is shared by the member's URLs. Without it, the caller limits the time."""
     is_confirmed: bool = False
     """If so, the query names its sender and has a `new_nonce`."""
+    is_frequent: bool = False
+    """If so, a short query prefers Raft's connection. Its reply must be short too."""
 
     def decode_query(self, body: bytes) -> Query | None:
         """Decodes the JSON of a query. Returns None for an invalid body."""
@@ -76,12 +81,12 @@ class PeerMethod[Query, Reply]:
         except _DECODE_ERRORS:
             return None
 
-    def decode_reply(self, response: Response, body: bytes) -> Reply:
+    def decode_reply(self, status: int, body: bytes) -> Reply:
         """Decodes a reply. Raises CallFailed for an error status or an invalid body."""
-        if response.status == HTTPStatus.NOT_FOUND:
+        if status == HTTPStatus.NOT_FOUND:
             raise Unsupported(f"the member does not serve {self.path.decode()}")
-        if response.status != HTTPStatus.OK:
-            raise Rejected(response.status, body)
+        if status != HTTPStatus.OK:
+            raise Rejected(status, body)
         try:
             return msgspec.json.decode(body, type=self.reply_type)
         except _DECODE_ERRORS as error:
@@ -115,7 +120,9 @@ class PeerCalls:
         me: int,
         get_incarnation_id: Callable[[], int],
         urls_of: Callable[[int], Sequence[str]],
+        queries_to: Callable[[int], OutgoingQueries | None] = lambda member: None,
     ) -> None:
+        self._queries_to = queries_to
         self._client = client
         self._cluster_id = cluster_id
         self._me = me
@@ -130,7 +137,16 @@ class PeerCalls:
 
         Raises Unreachable, Unsupported or Rejected.
         """
-        return method.decode_reply(*await self.exchange(member, method, query))
+        queries = self._queries_to(member) if method.is_frequent else None
+        if queries is not None and queries.accepts(body := msgspec.json.encode(query)):
+            try:
+                async with asyncio.timeout(method.timeout_seconds):
+                    reply = await queries.ask(method.path, body)
+            except OSError as error:
+                raise Unreachable(describe_error(error)) from None
+            return method.decode_reply(reply.status, reply.body)
+        response, body = await self.exchange(member, method, query)
+        return method.decode_reply(response.status, body)
 
     async def exchange[Query](
         self, member: int, method: PeerMethod[Query, Any], query: Query

@@ -102,8 +102,14 @@ class ServerReplica(Replica[ServerMachine]):
             listed = self.cluster.members.get(member)
             return () if listed is None else listed.peer_urls
 
-        client = self.transport.http
-        return PeerCalls(client, self.cluster_id, self.me, lambda: self.incarnation_id, urls_of)
+        return PeerCalls(
+            self.transport.http,
+            self.cluster_id,
+            self.me,
+            lambda: self.incarnation_id,
+            urls_of,
+            self.transport.queries_to,
+        )
 
     async def compare_clocks(self) -> None:
         """Keeps `peer_clocks` up to date from when this member is published, until cancelled."""

@@ -52,7 +52,7 @@ async def _ask(client: HttpClient, url: str, query: Query) -> Reply | NoReply:
         response, body = await RESIZE.post(client, url, msgspec.json.encode(query))
         if response.status == HTTPStatus.SERVICE_UNAVAILABLE and body.startswith(NO_DATA):
             return NoReply("it has no data", is_absent=True)
-        return RESIZE.decode_reply(response, body)
+        return RESIZE.decode_reply(response.status, body)
     except socket.gaierror as error:
         return NoReply(str(error), is_absent=error.errno in (socket.EAI_NONAME, socket.EAI_NODATA))
     except Unsupported:

@@ -33,7 +33,9 @@ class _Load(msgspec.Struct):
     """See `RecentUsage`."""
 
 
-SYNC_TIME: Final = PeerMethod(b"/vard/sync-time", type(None), _Load, timeout_seconds=1.0)
+SYNC_TIME: Final = PeerMethod(
+    b"/vard/sync-time", type(None), _Load, timeout_seconds=1.0, is_frequent=True
+)
 
 MAX_ROUND_TRIP_SECONDS: Final = 0.5
 """A window of more work could cause an election."""

@@ -503,6 +503,7 @@ class Member:
                 guard,
                 replica.transport.count_received,
                 reverse,
+                self.peers.serve_query,
             )
 
         replica.transport.reverse.register_listener(make_listener)

@@ -12,8 +12,11 @@ CLUSTER = 0xC
 class Server:
     """A Server has a transport and a peer listener, and queues every message that it receives."""
 
-    def __init__(self, me: int) -> None:
+    def __init__(self, me: int, *, serves_queries: bool = False) -> None:
         self.me = me
+        self.queries: asyncio.Queue[tuple[bytes, asyncio.Future[bytes]]] = asyncio.Queue()
+        """Has the body of each query, and the future for the body of its reply."""
+        self._serves_queries = serves_queries
         self.received: asyncio.Queue[tuple[int, AnyMessage]] = asyncio.Queue()
         self.removed: frozenset[int] = frozenset()
         """The listener rejects handshakes from these ids."""
@@ -32,7 +35,12 @@ class Server:
 
         def make_listener() -> PeerListener:
             return PeerListener(
-                self._receive, self._accept, asyncio.Protocol, self.guard, lambda source, size: None
+                self._receive,
+                self._accept,
+                asyncio.Protocol,
+                self.guard,
+                lambda source, size: None,
+                serve_query=self._serve_query if self._serves_queries else None,
             )
 
         loop = asyncio.get_running_loop()
@@ -51,6 +59,11 @@ class Server:
             while self.transport.active_since(to) is None:  # noqa: ASYNC110 - there is no event
                 await asyncio.sleep(0.001)
         self.transport.send([(to, TimeoutNow(1))])
+
+    async def _serve_query(self, path: bytes, body: bytes) -> tuple[int, bytes]:
+        reply = asyncio.get_running_loop().create_future()
+        self.queries.put_nowait((body, reply))
+        return 200, await reply
 
     def _receive(self, source: int, message: AnyMessage) -> None:
         self.received.put_nowait((source, message))

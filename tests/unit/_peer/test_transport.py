@@ -1,13 +1,15 @@
 """Tests of where the transport connects, which peers it accepts, and member removal."""
 
 import asyncio
+import math
 import socket
 
 import pytest
 
 from tests.harness.in_process.peer import CLUSTER, Server
 from tests.harness.timeouts import TIMEOUT_SECONDS
-from vard_http._peer import Handshake, HandshakeRejected, check, codec
+from tests.harness.waiting import until
+from vard_http._peer import Handshake, HandshakeRejected, check, codec, outbound
 from vard_http._peer.outbound import Peer
 from vard_http.raft.messages import NORMAL, AppendEntries, AppendEntriesReply, Entry, TimeoutNow
 
@@ -160,3 +162,26 @@ async def test_large_messages_get_a_frame_each_and_small_ones_overtake_them(pair
     ]
     assert [message for message in arrived if message != small] == large
     assert arrived.index(small) < 15
+
+
+async def test_a_heartbeat_skips_the_stream_only_after_all_entries_have_arrived(pair, monkeypatch):
+    sender, receiver = pair
+    heartbeat = AppendEntries(1, 1, 1, (), 0)
+    monkeypatch.setattr(outbound, "IDLE_STREAM_SECONDS", math.inf)
+    sender.transport.set_peers({2: [receiver.url]})
+    await sender.send_probe(2)
+    stream = sender.transport.peers[2].stream
+
+    async def uses_stream(*earlier):
+        await until(lambda: not stream.backlog)
+        sender.transport.send([(2, message) for message in earlier])
+        backlog = stream.backlog
+        sender.transport.send([(2, heartbeat)])
+        return stream.backlog > backlog
+
+    assert await uses_stream(ENTRIES)
+    assert not await uses_stream()
+    assert await uses_stream(ENTRIES)
+    # An idle stream still gets one now and then, or its stall would go unnoticed.
+    monkeypatch.setattr(outbound, "IDLE_STREAM_SECONDS", 0)
+    assert await uses_stream()

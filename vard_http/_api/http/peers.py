@@ -106,6 +106,12 @@ class PeerHandler(RequestHandler):
             response = await self._get_handlers[route]()
         writer.respond(response)
 
+    async def serve_query(self, path: bytes, body: bytes) -> tuple[int, bytes]:
+        """Serves a POST that has come on Raft's connection, whose handshake names the addressee."""
+        handler = self._post_handlers.get(path)
+        response = not_found() if handler is None else await handler(body)
+        return response.status, response.body
+
     async def _members(self) -> Response:
         members = []
         for member in self._replica.cluster.members.values():

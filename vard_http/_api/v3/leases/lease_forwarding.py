@@ -57,7 +57,7 @@ SendQueries = Callable[[int, Sequence[LeaseQuery]], Coroutine[Any, Any, list[int
 encode_results: Final = msgspec.json.Encoder().encode
 decode_queries: Final = msgspec.json.Decoder(list[LeaseQuery]).decode
 
-LEASES: Final = PeerMethod(PATH, list[LeaseQuery], list[int], _MAX_RESPONSE_BYTES)
+LEASES: Final = PeerMethod(PATH, list[LeaseQuery], list[int], _MAX_RESPONSE_BYTES, is_frequent=True)
 
 
 class _PendingQuery(msgspec.Struct):
