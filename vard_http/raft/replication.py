@@ -8,6 +8,8 @@ A leader needs only a quorum for each entry and read round, so it defers the oth
   whose clients are waiting. The others get them with the next flush.
 - It sends the commit index immediately to followers whose clients are waiting. The others get it
   with the next entries or the next flush.
+- Once all entries are committed, it also tells the followers whose clients were active lately. They
+  may be watching for this very entry, as those that wait for a lock do.
 
 A flush sends everything that was deferred. It is due one millisecond after the first deferral, but
 no sooner than `Settings.notice_delay` after the previous flush. An idle cluster thus hardly waits,
@@ -31,6 +33,9 @@ from vard_http.raft.snapshots import next_chunk, next_marker
 from vard_http.raft.state import NEVER, State
 
 MAX_PROBE_BYTES = 64 << 10
+
+RECENT_ENTRIES = 32
+"""A follower's clients count as active for this many entries after their last write or read."""
 
 Appends = list[tuple[int, AnyMessage]]
 
@@ -246,7 +251,11 @@ def replicate(
     # A pipelined follower can apply all that it was sent, even before it has acknowledged it.
     commit = progress.next_index - 1 if progress.mode == "replicate" else progress.match_index
     commit = min(commit, state.commit_index)
-    urgent = heartbeat or state.flush_due or progress.commit_sent < progress.awaited_index
+    awaited = progress.awaited_index
+    is_recent = awaited and state.commit_index <= awaited + RECENT_ENTRIES
+    if is_recent and state.commit_index == state.log.last_index:
+        awaited = state.commit_index
+    urgent = heartbeat or state.flush_due or progress.commit_sent < awaited
     if not (urgent or progress.in_last_quorum or progress.mode == "probe"):
         # The leader does not need this follower for a quorum, so its messages can wait.
         is_behind = progress.next_index <= state.log.last_index or progress.commit_sent < commit

@@ -15,6 +15,7 @@ from tests.harness.in_process.raft import (
 )
 from vard_http.raft import NORMAL, Configuration, Proposal, Raft, ReadState
 from vard_http.raft.messages import AppendEntries, AppendEntriesReply, Propose, ReadIndex
+from vard_http.raft.replication import RECENT_ENTRIES
 
 WORK: dict[str, Callable[[Raft], object]] = {
     "an entry": lambda raft: propose(raft, b"a"),
@@ -118,3 +119,17 @@ def test_a_follower_that_requests_a_read_gets_committed_entries_immediately() ->
     raft.step(3, ReadIndex(7))
     (append,) = sent_to(raft, 3, AppendEntries)
     assert (len(append.entries), append.leader_commit) == (1, 2)
+
+
+def test_a_follower_with_recent_clients_learns_of_a_commit_immediately_but_not_for_ever() -> None:
+    raft = settled()
+    raft.step(3, ReadIndex(1, raft.term))
+    drain_ready(raft)
+    is_told = []
+    for _ in range(RECENT_ENTRIES + 1):
+        propose(raft, b"a")
+        assert 3 not in append_targets(raft)
+        acknowledge(raft, 2)
+        commits = [append.leader_commit for append in sent_to(raft, 3, AppendEntries)]
+        is_told.append(commits == [raft.state.log.last_index])
+    assert is_told == [True] * RECENT_ENTRIES + [False]
