@@ -117,12 +117,14 @@ class MemoryLimit:
         self._reserved_bytes = idle_bytes + _WORKING_BYTES
         self._follows_cgroup = follows_cgroup
         self._next_refresh = 0.0
+        self._machine_bytes = _machine_bytes()
 
     def refresh(self, now: float) -> None:
         """Reads the cgroup's limit again, at most every few seconds."""
         if self._follows_cgroup and now >= self._next_refresh:
             self._next_refresh = now + _REFRESH_SECONDS
             self.limit_bytes = memory_limit_bytes(0)
+            self._machine_bytes = _machine_bytes()
 
     def for_keys(self) -> int:
         """Returns how much the keys of both APIs, and v3's readable revisions, may take."""
@@ -149,7 +151,7 @@ class MemoryLimit:
 
     @property
     def _available_bytes(self) -> int:
-        return self.limit_bytes or _machine_bytes()
+        return self.limit_bytes or self._machine_bytes
 
 
 def measure_idle_bytes() -> int:

@@ -191,11 +191,12 @@ def _compare_item(item: Item, value: bytes, compare: pb.Compare) -> bool:
     """
     actual: Any = 0
     operand: Any = 0
-    if compare.target in _NUMERIC_TARGETS:
-        get_number, operand_field = _NUMERIC_TARGETS[compare.target]
+    if (numeric := _NUMERIC_TARGETS.get(compare.target)) is not None:
+        get_number, operand_field = numeric
         actual = get_number(item)
         operand = getattr(compare, operand_field) or 0
     elif compare.target == VALUE_TARGET:
         actual = value
         operand = compare.value or b""
-    return compare.result not in _OPERATORS or _OPERATORS[compare.result](actual, operand)
+    operator = _OPERATORS.get(compare.result)
+    return operator is None or operator(actual, operand)

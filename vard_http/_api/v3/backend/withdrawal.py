@@ -21,8 +21,8 @@ def is_withdrawn(call: Call | None, leadership: Leadership) -> bool:
     A cancellation or a missed deadline is dated to the start of the call. A write of the cluster
     itself has no call.
     """
-    if call is None:
+    if call is None or not (call.closed or call.trace.departure.at < inf):
         return False
     trace = call.trace
     given_up_at = min(trace.departure.at, trace.received_at if call.closed else inf)
-    return given_up_at < inf and not leadership.has_had_leader_since(given_up_at)
+    return not leadership.has_had_leader_since(given_up_at)

@@ -50,6 +50,7 @@ class KeepAliveStream:
         self._authorizer = authorizer
         self._call = call
         self._address = host_of(call.peer)
+        self._is_withdrawn = partial(member.is_withdrawn, call)
         self._not_started: deque[LeaseKeepAliveRequest] = deque()
         """The transport had already read these requests when it was paused."""
         self._in_progress: deque[_Renewal] = deque()
@@ -122,8 +123,8 @@ class KeepAliveStream:
     def _submit(self, renewal: _Renewal) -> None:
         user = self._call.trace.user.encode("utf-8", "surrogateescape")
         query = LeaseQuery(renewal.lease, renew=True, user=user)
-        is_withdrawn = partial(self._backend.is_withdrawn, self._call)
-        self._forwarder.submit(query, partial(self._finished, renewal), self._address, is_withdrawn)
+        done = partial(self._finished, renewal)
+        self._forwarder.submit(query, done, self._address, self._is_withdrawn)
 
     def _finished(self, renewal: _Renewal, outcome: int | StatusError) -> None:
         renewal.outcome = outcome
