@@ -10,9 +10,9 @@ from collections.abc import Awaitable
 
 def seconds_to_next(period_seconds: float) -> float:
     """Returns the time until the next period begins, which is at most one period."""
-    period_ms = round(period_seconds * 1000) or 1
+    period_ms = round(period_seconds * 1000)
     now_ms = round(asyncio.get_running_loop().time() * 1000)  # uvloop's timers count milliseconds.
-    return (period_ms - now_ms % period_ms) / 1000
+    return (period_ms - now_ms % period_ms) / 1000 if period_ms else 0.0
 
 
 def next_period(period_seconds: float) -> Awaitable[None]:
