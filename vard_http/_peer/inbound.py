@@ -177,9 +177,11 @@ class PeerListener(asyncio.Protocol):
             self._frames = stream.frames
             acceptance = hs.Acceptance(stream.id, stream.offset, self._accepts_offers)
         else:
-            if self.serve_query is not None:
+            if self.serve_query is None:
+                self._frames = FrameDecoder()
+            else:
                 self._queries = IncomingQueries(self._transport, self.serve_query)
-            self._frames = FrameDecoder(self._queries and {Query: self._queries.receive})
+                self._frames = FrameDecoder({Query: self._queries.receive})
             acceptance = hs.Acceptance(
                 accepts_offers=self._accepts_offers, serves_queries=self._queries is not None
             )

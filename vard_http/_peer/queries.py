@@ -49,7 +49,8 @@ class OutgoingQueries:
         The caller limits the time.
         """
         number = next(self._numbers)
-        reply = self._waiting[number] = asyncio.get_running_loop().create_future()
+        reply: asyncio.Future[Reply] = asyncio.get_running_loop().create_future()
+        self._waiting[number] = reply
         try:
             self._connection.write(encode_frame(Query(number, path, body)))
             return await reply

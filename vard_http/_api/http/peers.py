@@ -110,7 +110,7 @@ class PeerHandler(RequestHandler):
         """Serves a POST that has come on Raft's connection, whose handshake names the addressee."""
         handler = self._post_handlers.get(path)
         response = not_found() if handler is None else await handler(body)
-        return response.status, response.body
+        return response.status, bytes(response.body)
 
     async def _members(self) -> Response:
         members = []
