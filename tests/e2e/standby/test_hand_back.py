@@ -62,7 +62,7 @@ class Site:
         self.etcd = Server("etcd", old.endpoint if same_address else None, extra_flags=flags)
         self.file = directory / "back.db"
         self._pid_file = directory / "pid"
-        self._to = () if same_address else ("--to", url_of(self.etcd))
+        self.to = () if same_address else ("--to", url_of(self.etcd))
         peer = self.etcd.endpoint.peer_url
         self.restore = (
             f"$(command -v etcdutl || echo etcdctl) snapshot restore {self.file}"
@@ -75,7 +75,7 @@ class Site:
 
     def command(self, *steps):
         switch = "\n".join([f"set -e; PATH={shlex.quote(os.environ['PATH'])}", *steps])
-        return ("standby", "hand-back", str(self.file), "--yes", *self._to, "--switch", switch)
+        return ("standby", "hand-back", str(self.file), "--yes", *self.to, "--switch", switch)
 
     def stop_etcd(self):
         with suppress(FileNotFoundError, ProcessLookupError):
@@ -340,7 +340,7 @@ def test_vardctl_of_the_release_before_undoes_and_finishes_its_own_hand_back(sit
     assert accepts_writes(site.old)
     before = content(site.old)
     assert run_previous_vardctl(site.old, *site.command(*site.switch))[0] == 0
-    assert content(site.etcd) == before
+    assert_handed_back(site.etcd, before)
 
 
 def load_hand_back_of_0_12(site):
@@ -444,7 +444,8 @@ def test_members_that_were_restored_apart_stay_fenced(site):
     fails(site.old, *site.command(site.stop), "--wait=1")
     with Server("etcd", Endpoint("second"), extra_flags=SOURCE_FLAGS) as second:
         members = [site.etcd, second]
-        command = (*site.command(), "--to", ",".join(map(url_of, members)))
+        site.to = ("--to", ",".join(map(url_of, members)))
+        command = site.command()
         for member in members:
             restore_and_start(member, [member])
             subprocess.run(when_serving(member, "alarm list"), shell=True, check=True)
