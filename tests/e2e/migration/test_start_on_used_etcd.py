@@ -1,8 +1,8 @@
 """A start on etcd's data serves every key, value, index and member that etcd served last.
 
 Each cluster has committed entries that had no effect, and then meets one fate: none, a restore that
-misses a member, a forced start, or a damaged value. USED_SEEDS=0:50 runs more. The etcd is the
-first one on the PATH.
+misses a member, a forced start, or a damaged value with or without its alarm. USED_SEEDS=0:50 runs
+more. The etcd is the first one on the PATH.
 """
 
 import contextlib
@@ -28,7 +28,7 @@ from tests.harness.servers.transfers import data_dirs, run
 
 pytestmark = pytest.mark.etcd
 
-SEEDS = range(*map(int, os.environ.get("USED_SEEDS", "0:10").split(":")))
+SEEDS = range(*map(int, os.environ.get("USED_SEEDS", "0:12").split(":")))
 SECRET = "the value that a disk damages"
 
 
@@ -49,6 +49,7 @@ class Life:
             self._change_an_unknown_member,
             self._put_under_an_alarm,
             self._put_before_its_lease,
+            self._fail_in_v2,
         ]
         steps = [*rejections, *self._rng.choices([self._put, *rejections], k=6)]
         self._rng.shuffle(steps)
@@ -110,6 +111,18 @@ class Life:
         lease = str(self._rng.getrandbits(60))
         self._rejected("kv/put", key=v3.to_base64("early"), lease=lease)
         self._post("lease/grant", ID=lease, TTL="9000")
+
+    def _fail_in_v2(self):
+        v2.write(self.server, "taken", "1")
+        with self.server.connect() as connection:
+            for method, target in (
+                ("PUT", "taken?prevExist=false"),
+                ("PUT", "taken?prevIndex=1"),
+                ("PUT", "taken/below"),
+                ("DELETE", "taken?prevValue=2"),
+                ("DELETE", "absent"),
+            ):
+                assert connection.request(method, f"/v2/keys/{target}", {}).status >= 400
 
     def work_off_a_queue(self):
         """Sends v2 requests that depend on the indexes which etcd has given out."""
@@ -242,7 +255,7 @@ def forced_start_beside_the_others(cluster, life, rng):
     assert_named(forced, others, rng)
 
 
-def damaged_value(cluster, life, rng):
+def damaged_value(cluster, life, rng, *, has_alarm=False):
     # Among equal logs, the highest ID is imported.
     damaged = max(cluster.servers, key=lambda server: int(server.endpoint.member_id, 16))
     v3.put(damaged, "secret", SECRET)
@@ -252,6 +265,12 @@ def damaged_value(cluster, life, rng):
     ]
     if rng.random() < 0.5:
         v3.post_v3(damaged, "kv/compaction", revision=revision, physical=True)
+
+    if has_alarm:
+        member = str(int(damaged.endpoint.member_id, 16))
+        v3.post_v3(
+            damaged, "maintenance/alarm", action="ACTIVATE", memberID=member, alarm="CORRUPT"
+        )
 
     def damage():
         database = data_of(damaged) / "member/snap/db"
@@ -264,12 +283,17 @@ def damaged_value(cluster, life, rng):
     assert any(warning in server.log() for server in cluster.servers)
 
 
+def damaged_value_with_its_alarm(cluster, life, rng):
+    damaged_value(cluster, life, rng, has_alarm=True)
+
+
 FATES = (
     nothing,
     restore_that_misses_a_member,
     damaged_value,
     forced_start,
     forced_start_beside_the_others,
+    damaged_value_with_its_alarm,
 )
 
 
