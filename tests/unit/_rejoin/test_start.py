@@ -261,6 +261,19 @@ def test_a_member_that_serves_yields_only_if_diverged_peers_leave_it_no_quorum()
         assert isinstance(outcome, Exit) == (2 * count(others, {"diverged"}) > len(others)), others
 
 
+def test_only_a_lone_founder_yields_and_only_to_two_callers_of_one_other_incarnation():
+    for size, ours in product((1, 3), (OURS, FORCED)):
+        for callers in product((OURS, OTHER, FORCED, None), repeat=2):
+            local = replace(
+                data((), (3, 10)),
+                members=members(size),
+                claim=IncarnationClaim(ours),
+                callers=[*filter(None, callers)],
+            )
+            yields = size == 1 and ours is OURS and callers in ((OTHER, OTHER), (FORCED, FORCED))
+            assert isinstance(decide_start(local, FLAGS[0], {}), Exit) == yields
+
+
 def test_forcing_happens_once_and_only_without_a_quorum():
     for (others, reports), was_flag_set in product(clusters(sorted(SILENT | INTACT | LOST)), BOTH):
         local = DataToForce(**stored(others), was_flag_set=was_flag_set, has_waited=True)

@@ -104,11 +104,10 @@ def _check_callers(local: Data) -> Exit | None:
     caller is not enough, because a forgotten disk must not stop a cluster that was begun anew.
     """
     ours = local.claim.incarnation
-    is_lone_founder = ours is not None and ours.origin == "created" and len(local.members) == 1
-    theirs = [incarnation for incarnation in local.callers if incarnation != ours]
-    if is_lone_founder and len(set(theirs)) < len(theirs):
-        return Exit(Cause.FOUNDED_AGAIN, is_final=True)
-    return None
+    if ours is None or ours.origin != "created" or len(local.members) > 1:
+        return None
+    theirs = [incarnation.id for incarnation in local.callers if incarnation.id != ours.id]
+    return Exit(Cause.FOUNDED_AGAIN, is_final=True) if len(set(theirs)) < len(theirs) else None
 
 
 def _has_quorum_without(local: Data, excluded: Mapping[str, Report]) -> bool:
