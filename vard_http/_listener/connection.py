@@ -104,6 +104,7 @@ class Http1Connection(asyncio.Protocol, Http1Writer):
         "_is_first_request",
         "_processing",
         "_progress_bytes",
+        "_repeated_end",
         "_request_bytes",
         "_route",
         "_scanned",
@@ -120,6 +121,8 @@ class Http1Connection(asyncio.Protocol, Http1Writer):
         self._scanned = 0
         """Counts the buffered bytes that were already searched for the end of the head."""
         self._is_first_request = True
+        self._repeated_end: bytes | None = None
+        """A request that ends like this may repeat an earlier GET; see `Repeater`."""
         self._after_post = False
         self._route: Any = None
         self._body: BodyReader | None = None
@@ -248,16 +251,11 @@ class Http1Connection(asyncio.Protocol, Http1Writer):
     def data_received(self, data: bytes) -> None:
         state = self._state
         if state is _HEAD and not (self._buffer or self.write_paused):
-            # Fast path: `data` is exactly one request, and such a head has been parsed before.
-            lines, blank_line, body = data.partition(b"\r\n\r\n")
-            raw = lines + blank_line
-            cached = self._head_cache.get(raw) or self._handler.route_like_cached(raw, self._secure)
-            if cached is not None and cached[0].fields.length == len(body):
-                self._head, self._route = cached
-                try:
-                    self._serve(body)
-                except Exception:
-                    self._fail()
+            try:
+                if self._serve_at_once(data):
+                    return
+            except Exception:
+                self._fail()
                 return
         elif state is _CLOSING:
             return
@@ -275,6 +273,27 @@ class Http1Connection(asyncio.Protocol, Http1Writer):
             ):
                 self._transport.pause_reading()
             self._update_reservation()
+
+    def _serve_at_once(self, data: bytes) -> bool:
+        """Serves `data` if it is exactly one request, and such a head has been parsed before."""
+        handler = self._handler
+        repeater = handler.repeater
+        end = self._repeated_end
+        if repeater and end and data.endswith(end) and (response := repeater.answer(data, end)):
+            self._state = _HANDLING
+            self._after_post = False
+            self._send_success(response)
+            return True
+        lines, blank_line, body = data.partition(b"\r\n\r\n")
+        raw = lines + blank_line
+        cached = self._head_cache.get(raw) or handler.route_like_cached(raw, self._secure)
+        if cached is None or cached[0].fields.length != len(body):
+            return False
+        self._head, self._route = cached
+        if repeater and not (body or self._is_first_request):
+            self._repeated_end = repeater.repeatable_end(*cached) or end
+        self._serve(body)
+        return True
 
     @property
     def _expects_input(self) -> bool:
@@ -594,11 +613,14 @@ class Http1Connection(asyncio.Protocol, Http1Writer):
         """Writes `data`, half-closes the connection, and closes it after LINGER_SECONDS.
 
         Closing a socket with unread input makes the kernel send a reset, which can destroy the
-        response before the client has read it.
+        response before the client has read it. A client that has itself asked for the close sends
+        nothing more, so its connection closes at once.
         """
         transport = self._transport
         if transport is None:
             return
+        has_asked = self._head is not None and not self._head.fields.keep_alive
+        may_send_more = data or self._buffer or self._body or self._must_close or self._after_post
         if data and not transport.is_closing():
             transport.write(data)
         self._head = None
@@ -609,7 +631,8 @@ class Http1Connection(asyncio.Protocol, Http1Writer):
         self._request_bytes = 0
         self._state = _CLOSING
         self._update_reservation()
-        if self._eof or transport.is_closing() or not transport.can_write_eof():
+        is_silent = self._eof or (has_asked and not may_send_more)
+        if is_silent or transport.is_closing() or not transport.can_write_eof():
             transport.close()
             return
         transport.write_eof()

@@ -105,6 +105,16 @@ class ResponseWriter(BodyWriter, Protocol):
         """Starts a streamed response with the status and the headers of `response`."""
 
 
+class Repeater(Protocol):
+    """Answers the GETs that an HTTP/1 connection repeats, without parsing them."""
+
+    def repeatable_end(self, head: Head, route: Any, /) -> bytes | None:
+        """Returns the bytes that end each repetition of a cached head, if it may be repeated."""
+
+    def answer(self, data: bytes, end: bytes, /) -> bytes | None:
+        """Returns the whole response if `data` is one request with that end. None does nothing."""
+
+
 class RequestHandler(ABC):
     """Routes and serves the requests of all connections to a port.
 
@@ -115,6 +125,8 @@ class RequestHandler(ABC):
 
     min_body_limit = 0
     """This many bytes of any body are read, even if its route needs fewer or it is rejected."""
+
+    repeater: Repeater | None = None
 
     def __init__(
         self,
@@ -142,7 +154,7 @@ class RequestHandler(ABC):
         routed = (head, route)
         # Which pages and hosts are refused changes with the members.
         is_lasting = not (head.fields.origin or type(route) is Response)
-        if is_lasting and head.is_simple and len(raw) <= MAX_CACHED_HEAD_BYTES:
+        if is_lasting and not head.fields.expectation and len(raw) <= MAX_CACHED_HEAD_BYTES:
             self.remember(raw, secure, routed)
         return routed
 

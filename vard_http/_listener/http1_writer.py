@@ -144,10 +144,7 @@ class Http1Writer(ResponseWriter):
             and not self._must_close
             and len(response.body) < LARGE_WRITE_BYTES
         ):
-            # Fast path. The write is not deferred if pipelined requests are waiting for it.
-            data = render_success(response, cors, date)
-            if self._buffer or not self._limiter.outbox.defer(self._id, self._write_success, data):
-                self._write_success(data)
+            self._send_success(render_success(response, cors, date))  # Fast path.
             return
         if response.lines is not None:
             handler.stream(response, self)
@@ -172,6 +169,11 @@ class Http1Writer(ResponseWriter):
                 rest = rest[WRITE_SLICE_BYTES:]
                 await asyncio.sleep(0)
         self.finish_response(keep_alive=keep_alive)
+
+    def _send_success(self, data: bytes) -> None:
+        """Sends a small response. It is not deferred if pipelined requests are waiting for it."""
+        if self._buffer or not self._limiter.outbox.defer(self._id, self._write_success, data):
+            self._write_success(data)
 
     def _write_success(self, data: bytes) -> None:
         # The connection may have closed while the response was in the outbox.

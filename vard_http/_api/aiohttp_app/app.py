@@ -15,6 +15,7 @@ the Raft leader.
 
 _server/routes.py lists the routes. A handler finds its request parsed in `request[EXCHANGE]`,
 because the server has needed that to decide how much of the body to read, and when to start.
+The listener answers some repeated GETs without the application; see `_api/v2/repeated_gets.py`.
 """
 
 from collections.abc import AsyncIterator, Callable

@@ -19,8 +19,10 @@ from vard_http._api.http.routing import Match
 from vard_http._api.http.service import Service, serve_keys
 from vard_http._api.http.sites import Reach, plain_reach
 from vard_http._api.http.streaming import is_finite, is_streamed, send_body
+from vard_http._api.v2.backend import MemberBackend
 from vard_http._api.v2.execution import StartWatch
 from vard_http._api.v2.keys import Get, KeysRequest, Watch, parse_keys_head
+from vard_http._api.v2.repeated_gets import RepeatedGets
 from vard_http._api.v2.watches import open_watch
 from vard_http._gocompat.urls import UrlError
 from vard_http._listener import (
@@ -85,6 +87,8 @@ class ClientHandler(RequestHandler):
         self._is_monitoring = monitoring
         self._keyless_heads: tuple[_KeylessHeads, _KeylessHeads] = ({}, {})
         """The second is for TLS. In `head_cache`, many distinct keys would displace these."""
+        if type(service.backend) is MemberBackend:  # The others keep their keys in a v3 store.
+            self.repeater = RepeatedGets(service.v2_api, self.cors, self.clock)
 
     def parse_and_route(self, raw: bytes, secure: bool) -> Routed:
         """Also caches the same request without its key, from which that for any key follows."""

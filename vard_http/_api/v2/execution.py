@@ -77,7 +77,7 @@ class KeysService:
         self.cluster_id = (b"X-Etcd-Cluster-Id", format_id(backend.cluster_id).encode())
         self._error_headers = header_block(((b"Content-Type", JSON), self.cluster_id))
         self._success_template = self._error_headers + _POSITION_HEADERS
-        self._files = RenderedFiles()
+        self.files = RenderedFiles()
         self._headers_position: tuple[int, int, int] | None = None
         self._success_headers = b""
         """All reads between two writes have the same headers."""
@@ -210,7 +210,7 @@ class KeysService:
             return
         if type(result) is Event:
             headers = self.success_headers(result.index)
-            response = SuccessResponse(200, headers, self._files.body_of(result))
+            response = SuccessResponse(200, headers, self.files.body_of(result))
             request.respond(response, self.durations[method_label])
         elif type(result) is Listing:
             request.listed_at = clocks.monotonic()
@@ -219,6 +219,14 @@ class KeysService:
             self._listings.serve(result, Reader(request, respond), retry)
         else:
             self._respond_with_outcome(method_label, request, False, result)
+
+    def count_repeated_get(self, seconds: float) -> None:
+        """Counts a GET of a file as `handle_keys` would have; see repeated_gets.py."""
+        backend = self.backend
+        backend.accounts.is_enabled()  # As in etcd, this check counts as a get of the store.
+        backend.store.stats.gets_success += 1
+        self.received[b"GET"] += 1
+        self.meter.count_response(b"GET", self.durations[b"GET"], seconds)
 
     def _respond_with_listing(
         self, method_label: bytes, index: int, result: ListingResult, reader: Reader

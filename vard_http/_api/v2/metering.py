@@ -7,7 +7,7 @@ import msgspec
 
 from vard_http._api.common.accounting.model import Client, Operation
 from vard_http._api.common.accounting.recorder import Accounting
-from vard_http._api.common.accounting.sampling import LARGE_BYTES
+from vard_http._api.common.accounting.sampling import LARGE_BYTES, Sampler
 from vard_http._api.common.accounting.slow import Timeline
 from vard_http._api.common.request import Credentials, Response
 from vard_http._api.v2.authorizer import KeysAuthorizer
@@ -39,6 +39,14 @@ class KeysMeter:
         user = self.authorizer.user_name(credentials) if authorized else b""
         certificate = credentials.peer_names[0] if credentials.peer_names else b""
         return Client.of(user, certificate, credentials.address, credentials.agent)
+
+    def count_response(self, method: bytes, durations: Histogram | None, seconds: float) -> Sampler:
+        """Counts a response that took `seconds`. Returns the sampler, which may now want it."""
+        if durations is not None:
+            durations.observe(seconds)
+        sampler = self.samplers[method]
+        sampler.countdown -= 1
+        return sampler
 
     def count_watch(self, path: bytes, credentials: Credentials, *, recursive: bool) -> None:
         """Counts the start of a watch. Its events are not counted."""
@@ -87,11 +95,9 @@ class MeteredRequest(msgspec.Struct):
     def respond(self, response: Response, durations: Histogram | None = None) -> None:
         """Counts the request and responds. `durations` gets the time since its authorization."""
         now = clocks.monotonic()
-        if durations is not None:
-            durations.observe(now - (self.authorized_at or self._received_at))
         meter = self._meter
-        sampler = meter.samplers[self._head.method]
-        sampler.countdown -= 1
+        seconds = now - (self.authorized_at or self._received_at)
+        sampler = meter.count_response(self._head.method, durations, seconds)
         size = self._body_bytes + len(response.body)
         is_slow = now - self._received_at > meter.slow.min_seconds
         if not sampler.countdown or size >= LARGE_BYTES or is_slow:
@@ -110,8 +116,7 @@ class MeteredRequest(msgspec.Struct):
         """Counts a request whose response was streamed from the time `began_at` on."""
         now = clocks.monotonic()
         meter = self._meter
-        sampler = meter.samplers[self._head.method]
-        sampler.countdown -= 1
+        sampler = meter.count_response(self._head.method, None, 0.0)
         operation = self._operation(200, body_bytes)
         meter.accounting.count(sampler, operation)
         if now - self._received_at > meter.slow.min_seconds:

@@ -44,7 +44,9 @@ class ApplicationHandler(ClientHandler):
         super().__init__(*arguments, **options)
         self._application = application
         self._is_extended = is_extended
-        self.min_body_limit = VISIBLE_BODY_BYTES if is_extended else 0
+        if is_extended:
+            self.min_body_limit = VISIBLE_BODY_BYTES
+            self.repeater = None  # The program's code sees every request.
         self._create_task = asyncio.get_running_loop().create_task
         self._context = copy_context()
         """A pipelined request may start within the task before, and must not inherit from that."""
