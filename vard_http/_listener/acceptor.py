@@ -1,10 +1,12 @@
 """Accepts the connections that wait at a listening socket.
 
-The event loop's own server accepts one connection in each iteration. On a busy member an iteration
-takes many milliseconds, so the last of many clients would wait for seconds.
+uvloop's own server needs half the time that Python does for a connection, but accepts only one in
+each iteration of the event loop. On a busy member an iteration takes many milliseconds, so the last
+of many clients would wait for seconds. `accept_slice` therefore takes many at once.
 """
 
 import asyncio
+import math
 import resource
 import socket
 import sys
@@ -19,6 +21,9 @@ log = Logger("wire")
 SLICE_SECONDS: Final = 0.005
 """Accepting yields to the event loop after this long, so that a flood delays no heartbeat."""
 
+SLICE_INTERVAL_SECONDS: Final = 0.02
+"""Beside uvloop's server, a slice runs at most this often, or it would take most connections."""
+
 RETRY_SECONDS: Final = 1.0
 
 SPARE_FILES: Final = 256
@@ -29,6 +34,30 @@ meanwhile take the descriptors that the storage and the peers need.
 """
 
 
+type OnAccept = Callable[[socket.socket, Any], None]
+
+
+def accept_slice(listening: socket.socket, on_accept: OnAccept, max_count: int) -> bool:
+    """Passes waiting connections and their addresses to `on_accept`. Returns False on an error."""
+    deadline = clocks.monotonic() + SLICE_SECONDS
+    for _ in range(max_count):
+        try:
+            connection, address = listening.accept()
+        except BlockingIOError, ConnectionAbortedError:
+            break
+        except OSError as error:
+            log.error("cannot accept connections", error=str(error))
+            return False
+        connection.setblocking(False)
+        max_files, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
+        # The kernel assigns the lowest free descriptor, so all below this one are in use.
+        has_files = connection.fileno() < max_files - SPARE_FILES
+        on_accept(connection, address)
+        if not has_files or clocks.monotonic() >= deadline:
+            break
+    return True
+
+
 class Acceptor:
     """Passes each new connection and its address to `on_accept`, until it is closed.
 
@@ -37,10 +66,7 @@ class Acceptor:
     """
 
     def __init__(
-        self,
-        listening: socket.socket,
-        on_accept: Callable[[socket.socket, Any], None],
-        get_max_count: Callable[[], int],
+        self, listening: socket.socket, on_accept: OnAccept, get_max_count: Callable[[], int]
     ) -> None:
         self._loop = asyncio.get_running_loop()
         self._listening = listening
@@ -66,25 +92,10 @@ class Acceptor:
         self._loop.add_reader(self._descriptor, self._accept_waiting)
 
     def _accept_waiting(self) -> None:
-        deadline = clocks.monotonic() + SLICE_SECONDS
-        max_files, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
-        for _ in range(max(1, self._get_max_count())):
-            try:
-                connection, address = self._listening.accept()
-            except BlockingIOError, ConnectionAbortedError:
-                return
-            except OSError as error:
-                log.error("cannot accept connections", error=str(error))
-                # The socket stays readable, so watching it would keep the processor busy.
-                self._loop.remove_reader(self._descriptor)
-                self._retry = self._loop.call_later(RETRY_SECONDS, self._watch)
-                return
-            connection.setblocking(False)
-            # The kernel assigns the lowest free descriptor, so all below this one are in use.
-            has_files = connection.fileno() < max_files - SPARE_FILES
-            self._on_accept(connection, address)
-            if not has_files or clocks.monotonic() >= deadline:
-                return
+        if not accept_slice(self._listening, self._on_accept, max(1, self._get_max_count())):
+            # The socket stays readable, so watching it would keep the processor busy.
+            self._loop.remove_reader(self._descriptor)
+            self._retry = self._loop.call_later(RETRY_SECONDS, self._watch)
 
 
 class PlainConnections:
@@ -100,7 +111,7 @@ class PlainConnections:
         self._starting: set[asyncio.Task[None]] = set()
         self._is_closed = False
 
-    def start(self, connection: socket.socket) -> None:
+    def start(self, connection: socket.socket, address: object = None) -> None:
         task = self._loop.create_task(self._connect(connection))
         self._starting.add(task)
         task.add_done_callback(self._starting.discard)
@@ -137,12 +148,42 @@ class PlainServer:
     ) -> None:
         self._connections = PlainConnections(make_protocol)
         max_count = 1 if one_at_a_time else sys.maxsize
-        self._acceptor = Acceptor(listening, self._on_accept, lambda: max_count)
+        self._acceptor = Acceptor(listening, self._connections.start, lambda: max_count)
 
     def close(self) -> None:
         """Stops listening. Connections that have their protocol stay open."""
         self._acceptor.close()
         self._connections.close()
 
-    def _on_accept(self, connection: socket.socket, address: object) -> None:
-        self._connections.start(connection)
+
+class UvloopServer:
+    """Does what `PlainServer` does through uvloop's own server, which slices help to keep up.
+
+    A connection that was accepted just before `close` still gets its protocol afterwards.
+    """
+
+    _server: asyncio.Server
+
+    def __init__(
+        self, listening: socket.socket, make_protocol: Callable[[], asyncio.Protocol]
+    ) -> None:
+        self._listening = listening
+        self._make_protocol = make_protocol
+        self._connections = PlainConnections(make_protocol)
+        self._next_slice_at = -math.inf
+
+    async def start(self, backlog: int) -> None:
+        loop = asyncio.get_running_loop()
+        self._server = await loop.create_server(
+            self._on_accept, sock=self._listening, backlog=backlog
+        )
+
+    def close(self) -> None:
+        self._server.close()
+        self._connections.close()
+
+    def _on_accept(self) -> asyncio.Protocol:
+        if clocks.monotonic() >= self._next_slice_at:
+            accept_slice(self._listening, self._connections.start, sys.maxsize)
+            self._next_slice_at = clocks.monotonic() + SLICE_INTERVAL_SECONDS
+        return self._make_protocol()

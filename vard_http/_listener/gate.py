@@ -45,6 +45,7 @@ class Gate:
             connection.hand_over(make_protocol)
 
     def close(self) -> None:
+        self._max_waiting = 0
         for connection in list(self._waiting):
             connection.abort()
 

@@ -92,6 +92,7 @@ class ConnectionLimiter:
         """Has the address of each."""
         self._shares = Shares(Budget.CONNECTIONS, 0 if evict_oldest else limit, self.memory.shares)
         self._full = False
+        self._is_closed = False
 
     def __iter__(self) -> Iterator[Abortable]:
         return iter(list(self._connections))
@@ -110,7 +111,7 @@ class ConnectionLimiter:
                 oldest.abort()
         else:
             self._full = False
-        if not self._shares.take(address):
+        if self._is_closed or not self._shares.take(address):
             return False
         self._connections[connection] = address
         return True
@@ -127,6 +128,7 @@ class ConnectionLimiter:
             self._shares.give_back(self._connections.pop(connection))
 
     def close(self) -> None:
-        """Aborts all connections."""
+        """Aborts all connections, and rejects any that a listener had already accepted."""
+        self._is_closed = True
         for connection in self:
             connection.abort()

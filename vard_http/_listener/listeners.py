@@ -9,10 +9,12 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import Any, Final, NamedTuple, Protocol
 
+import uvloop
+
 from vard_http._config.urls import UNIX_SCHEMES, address_of, scheme_of
 from vard_http._dial import dialing
 from vard_http._gocompat.host_port import split_host_port
-from vard_http._listener.acceptor import PlainServer
+from vard_http._listener.acceptor import PlainServer, UvloopServer
 from vard_http._listener.gate import Gate
 from vard_http._listener.tls import TlsContexts, TlsServer
 from vard_http._util import system
@@ -205,10 +207,12 @@ async def serve(
     A port that closes its oldest connections to make room needs `one_at_a_time`. A flood would
     otherwise displace a new connection before its first bytes are read.
     """
-    return [_start_listener(bound, make_protocol, security, one_at_a_time) for bound in listening]
+    return [
+        await _start_listener(bound, make_protocol, security, one_at_a_time) for bound in listening
+    ]
 
 
-def _start_listener(
+async def _start_listener(
     bound: BoundSocket,
     make_protocol: Callable[[], asyncio.Protocol],
     security: TlsContexts,
@@ -224,6 +228,9 @@ def _start_listener(
         listener = TlsServer(
             bound.socket, make_protocol, security, plain=bound.plain, one_at_a_time=one_at_a_time
         )
+    elif isinstance(asyncio.get_running_loop(), uvloop.Loop) and not (one_at_a_time or path):
+        listener = UvloopServer(bound.socket, make_protocol)
+        await listener.start(BACKLOG)
     else:
         listener = PlainServer(bound.socket, make_protocol, one_at_a_time=one_at_a_time)
     return listener if path is None else _UnixListener(listener, Path(path))

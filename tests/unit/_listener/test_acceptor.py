@@ -79,10 +79,13 @@ def test_all_waiting_clients_are_served_together(stack, monkeypatch, is_secure, 
 @pytest.mark.parametrize("cause", ["time", "descriptors", "one at a time"])
 def test_a_slice_ends_early_and_the_next_continues(stack, monkeypatch, is_secure, cause):
     monkeypatch.setattr(acceptor, "SLICE_SECONDS", 0 if cause == "time" else float("inf"))
+    monkeypatch.setattr(acceptor, "SLICE_INTERVAL_SECONDS", 0)
     if cause == "descriptors":
         monkeypatch.setattr(acceptor, "SPARE_FILES", resource.getrlimit(resource.RLIMIT_NOFILE)[0])
     single = cause == "one at a time"
-    assert iterations_to_serve(stack, 20, is_secure=is_secure, one_at_a_time=single) >= 19
+    # Without TLS, uvloop accepts one connection beside each slice.
+    expected = 19 if is_secure or single else 9
+    assert iterations_to_serve(stack, 20, is_secure=is_secure, one_at_a_time=single) >= expected
 
 
 @pytest.mark.parametrize("code", [errno.EMFILE, errno.ENOBUFS, errno.ECONNABORTED])
@@ -134,6 +137,7 @@ def test_a_protocol_learns_of_its_connections_end_whenever_the_server_closes(sta
         for _ in range(iterations):
             await asyncio.sleep(0)
         server.close()
+        await asyncio.sleep(0)  # One that uvloop has just accepted gets its protocol now.
         established = list(connected.values())
         for _ in range(10):
             await asyncio.sleep(0)
