@@ -4,7 +4,7 @@ import asyncio
 import contextlib
 import os
 import ssl
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Buffer, Callable, Iterable, Iterator
 from typing import Any, Final, cast
 
 from vard_http._config.model import TlsSettings
@@ -39,9 +39,14 @@ class TlsSession(ssl.SSLObject):
     The exception carries the alert, because the event loops close a connection after a failed
     handshake without sending OpenSSL's pending output. `Context.wrap_bio` sets `outgoing`, as
     the ssl module does not allow a constructor.
+
+    In TLS 1.3 a server's session ticket follows the handshake. It is held back until the server
+    sends something else. If a client writes and closes without reading it, its kernel would reset
+    the connection, and discard what it has yet to send.
     """
 
     outgoing: ssl.MemoryBIO
+    _ticket = b""
 
     def do_handshake(self) -> None:
         try:
@@ -52,6 +57,21 @@ class TlsSession(ssl.SSLObject):
             reason = describe_tls_error(error, cast(Context, self.context).files)
             raise HandshakeFailed(reason, self.outgoing.read()) from error
         cast(Context, self.context).verify_peer(self)
+        if self.server_side and self.version() == "TLSv1.3":
+            self._ticket = self.outgoing.read()
+
+    def write(self, data: Buffer) -> int:
+        if self._ticket:
+            self._send_ticket()
+        return super().write(data)
+
+    def unwrap(self) -> None:
+        self._send_ticket()
+        super().unwrap()
+
+    def _send_ticket(self) -> None:
+        self.outgoing.write(self._ticket)
+        self._ticket = b""
 
 
 class Context(ssl.SSLContext):
@@ -103,14 +123,13 @@ def server_context(
     _load_certificate(context, settings.cert_file, settings.key_file)
     # A proxy offers both protocols, and can forward gRPC only if it gets HTTP/2.
     context.set_alpn_protocols(["h2", "http/1.1"])
-    # TLS 1.3 sends its session tickets after the handshake. If a client writes and closes without
-    # reading them, its kernel resets the connection and discards what it has yet to send.
-    context.num_tickets = 0
+    context.num_tickets = 1
     if settings.requires_client_cert:
         context.verify_mode = ssl.CERT_REQUIRED
         _load_trusted_cas(context, settings, authorities, ssl.Purpose.CLIENT_AUTH)
-        # Disable resumption, because a resumed session skips certificate verification.
+        # A session from a ticket has no chain of certificates for `check`.
         context.options |= ssl.OP_NO_TICKET
+        context.num_tickets = 0
         context.check = check
     return context
 

@@ -173,7 +173,7 @@ class TlsServer:
         transport, _ = await loop.connect_accepted_socket(
             _PausedProtocol, connection, ssl=self._security.server_context()
         )
-        # Without a session ticket, nothing carries the ACK of the client's last handshake message.
+        # The session ticket waits, so nothing carries the ACK of the client's last message.
         # Nagle's algorithm would hold back its first request for the 40 ms of a delayed ACK.
         system.acknowledge_now(duplicate)
         certificate = transport.get_extra_info("peercert")

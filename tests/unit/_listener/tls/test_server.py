@@ -10,6 +10,7 @@ from typing import cast
 
 import pytest
 import trustme
+import uvloop
 from structlog.testing import capture_logs
 
 from tests.harness.servers.certificates import (
@@ -19,6 +20,7 @@ from tests.harness.servers.certificates import (
     serials,
     trusting_context,
 )
+from tests.harness.timeouts import TIMEOUT_SECONDS
 from vard_http._listener.tls import TlsContexts, TlsServer, TlsSettings, server
 
 
@@ -71,6 +73,39 @@ async def test_bytes_reach_the_protocol_and_its_successor(
 ) -> None:
     async with serving(TlsContexts(settings)) as port:
         assert await exchange(port, trusting_context(ca), b"one", b"two") == b"onetwo"
+
+
+def connect_twice(port: int, context: ssl.SSLContext) -> bool:
+    """Returns whether the second of two connections has resumed the first one's session."""
+    session = None
+    for _ in range(2):
+        plain = socket.create_connection(("127.0.0.1", port), TIMEOUT_SECONDS)
+        with context.wrap_socket(plain, server_hostname="127.0.0.1", session=session) as client:
+            client.sendall(b"one")
+            assert client.recv(100) == b"one"
+            session, is_resumed = client.session, client.session_reused
+            client.unwrap()
+    plain = socket.create_connection(("127.0.0.1", port), TIMEOUT_SECONDS)
+    with context.wrap_socket(plain, server_hostname="127.0.0.1") as client:
+        client.unwrap()  # The ticket has to precede the server's close_notify.
+    return bool(is_resumed)
+
+
+@pytest.mark.parametrize("run", [uvloop.run, asyncio.run], ids=["uvloop", "asyncio"])
+@pytest.mark.parametrize("needs_certificate", [False, True])
+def test_a_ticket_resumes_a_session_without_a_certificate(
+    run, needs_certificate, ca, ca_file, pair
+):
+    context = trusting_context(ca)
+    context.load_cert_chain(pair.cert_file, pair.key_file)
+    authority = {"trusted_ca_file": ca_file} if needs_certificate else {}
+    settings = TlsSettings(cert_file=pair.cert_file, key_file=pair.key_file, **authority)
+
+    async def is_resumed():
+        async with serving(TlsContexts(settings)) as port:
+            return await asyncio.to_thread(connect_twice, port, context)
+
+    assert run(is_resumed()) is not needs_certificate
 
 
 async def test_plain_http_is_closed_silently_and_logged_once(settings: TlsSettings) -> None:
