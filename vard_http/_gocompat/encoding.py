@@ -22,11 +22,14 @@ _PLAIN: Final = bytes(
 its translation is faster than any regular expression.
 """
 
+_MAX_TRANSLATED_BYTES: Final = 512
+"""orjson escapes a longer string in less time than the translation takes."""
+
 _QUOTE: Final = ord('"')
 """A value in JSON has one near its start, which saves the translation."""
 
 _ESCAPED_BY_GO_ONLY: Final = tuple(
-    (character, character.encode(), b"\\u%04x" % ord(character)) for character in "<>&\u2028\u2029"
+    (character.encode(), b"\\u%04x" % ord(character)) for character in "<>&\u2028\u2029"
 )
 _NEEDS_ESCAPE: Final = re.compile('[\x00-\x1f"\\\\<>&\u2028\u2029\udc80-\udcff]')
 _SHORT_ESCAPES: Final = {'"': '\\"', "\\": "\\\\", "\n": "\\n", "\r": "\\r", "\t": "\\t"}
@@ -50,7 +53,8 @@ def escape(value: bytes) -> bytes:
     As in Go, each byte that is not valid UTF-8 becomes U+FFFD. That applies to every single byte of
     an overlong form, an encoded surrogate or a truncated sequence.
     """
-    if _QUOTE not in value and value.translate(_PLAIN) == value:
+    is_short = len(value) < _MAX_TRANSLATED_BYTES
+    if is_short and _QUOTE not in value and value.translate(_PLAIN) == value:
         return value
     return _escape_quickly(value) or _escape_slowly(value)
 
@@ -75,8 +79,8 @@ def _escape_quickly(value: bytes) -> bytes | None:
     if "\b" in text or "\f" in text:
         return None
     escaped = orjson.dumps(text)[1:-1]
-    for character, raw, replacement in _ESCAPED_BY_GO_ONLY:
-        if character in text:
+    if "<" in text or ">" in text or "&" in text or not text.isascii():
+        for raw, replacement in _ESCAPED_BY_GO_ONLY:
             escaped = escaped.replace(raw, replacement)
     return escaped
 

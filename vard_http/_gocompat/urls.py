@@ -16,7 +16,7 @@ MAX_PARAMETERS: Final = 10_000
 """Limits the parameters of a query or form, as newer Go versions do. etcd has no such limit."""
 
 _BAD_ESCAPE = re.compile(rb"%(?![0-9A-Fa-f]{2}).{0,2}", re.DOTALL)
-_PERCENT, _SEMICOLON, _CR, _LF = b"%;\r\n"  # `in` finds a number faster than a string.
+_PERCENT, _EQUALS, _SEMICOLON, _CR, _LF = b"%=;\r\n"  # `in` finds a number faster than a string.
 _PERCENT_TO_EQUALS: Final = bytes.maketrans(b"%", b"=")
 _MAX_DIGITS: Final = 1000
 _MAX_UINT64: Final = (1 << 64) - 1
@@ -36,9 +36,11 @@ def unescape(text: bytes) -> bytes:
     if _PERCENT not in text:
         return text
     # Quoted-printable has the same escapes with "=", and is decoded in C. It reports no errors, but
-    # only a valid escape or a line break makes its result two bytes shorter.
+    # only a valid escape or a line break makes its result two bytes shorter. An invalid one leaves
+    # its "=" in the result, except at the end, so the escapes rarely have to be counted.
     decoded = a2b_qp(text.replace(b"=", b"=3D").translate(_PERCENT_TO_EQUALS))
-    is_valid = len(decoded) == len(text) - 2 * text.count(b"%")
+    is_valid = _EQUALS not in decoded and text[-1] != _PERCENT
+    is_valid = is_valid or len(decoded) == len(text) - 2 * text.count(b"%")
     if (not is_valid or _CR in text or _LF in text) and (bad := _BAD_ESCAPE.search(text)):
         quoted = quote(bad.group().decode("utf-8", "surrogateescape"))
         raise UrlError(f"invalid URL escape {quoted}")

@@ -630,7 +630,8 @@ class Http1Connection(asyncio.Protocol, Http1Writer):
         self._route = None
         self._request_bytes = 0
         self._state = _CLOSING
-        self._update_reservation()
+        if self._has_reservation or self.write_paused or self._has_left:
+            self._update_reservation()
         is_silent = self._eof or (has_asked and not may_send_more)
         if is_silent or transport.is_closing() or not transport.can_write_eof():
             transport.close()

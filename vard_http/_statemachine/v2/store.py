@@ -15,7 +15,7 @@ from vard_http._statemachine.v2.snapshot import (
     decode_store_snapshot,
 )
 from vard_http._statemachine.v2.sweeper import DirectorySweeper
-from vard_http._statemachine.v2.tree import Directory, Node, Tree, earliest, find, split
+from vard_http._statemachine.v2.tree import Directory, Node, Tree, find
 from vard_http._statemachine.v2.watch import Deliver, GapCallback, Watcher, WatcherHub
 
 _AUTH_DIRECTORY_NAME: Final = b"2"
@@ -86,18 +86,7 @@ class Store(Keyspace):
 
     def directory_expiry(self, path: bytes) -> int:
         """Returns when the first of the directories above `path` expires, or 0 for never."""
-        if not self._ttl.expires:
-            return 0
-        expires = 0
-        directory = self._tree.root
-        for name in split(path)[:-1]:
-            child = directory.children.get(name)
-            if not isinstance(child, Directory):
-                break
-            directory = child
-            if child.node.expires:
-                expires = earliest(expires, child.node.expires)
-        return expires
+        return self._tree.expiry_above(path) if self._ttl.expires else 0
 
     def lookup(self, path: bytes) -> Node | Directory | None:
         """Does the same as `peek`, but counts as a get in the statistics."""

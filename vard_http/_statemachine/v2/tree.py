@@ -13,6 +13,9 @@ import msgspec
 NODE_BYTES: Final = 256
 """Each node is charged this much beside its name and value. etcd's quota uses the same number."""
 
+_MAX_CACHED_DIRECTORIES: Final = 1024
+_MAX_CACHED_PATH_BYTES: Final = 256
+
 
 class Node(msgspec.Struct, gc=False, frozen=True):
     """The immutable state of a file or directory. A write replaces it with a new one.
@@ -154,19 +157,21 @@ class Tree:
         self.size = size_of(root) if size is None else size
         self.root = root
         self.views: dict[View, None] = {}
-        self._last_path = b""
-        self._last_found: Directory | None = None
-        """The last result of `find_unshared`. Whatever may remove or share it resets it."""
+        self._unshared: dict[bytes, Directory] = {}
+        """Caches those results of `find_unshared` that never expire.
+
+        Whatever may remove or share a directory, or give it a TTL, clears this.
+        """
 
     def freeze(self) -> Directory:
         """Returns the current root, whose content will not change any more."""
         self.epoch += 1
-        self._last_found = None
+        self._unshared.clear()
         return self.root
 
     def add_view(self, view: View) -> None:
         self.views[view] = None
-        self._last_found = None
+        self._unshared.clear()
 
     def remove_view(self, view: View) -> None:
         self.views.pop(view, None)
@@ -175,26 +180,48 @@ class Tree:
         """Returns an object that stays the same until the next write at or below `directory`."""
         if directory.version is None:
             directory.version = object()
-            self._last_found = None
+            self._unshared.clear()
         return directory.version
 
     def find_unshared(self, path: bytes) -> Directory | None:
         """Returns the directory at `path` if its files may be replaced without further steps."""
-        if self._last_found is None or path != self._last_path:
-            if self.views:
+        if (cached := self._unshared.get(path)) is not None:
+            return cached
+        if self.views:
+            return None
+        directory = self.root
+        directory.version = None
+        may_cache = len(path) <= _MAX_CACHED_PATH_BYTES
+        for name in path[1:].split(b"/"):
+            child = directory.children.get(name)
+            if type(child) is not Directory:
                 return None
-            found: Node | Directory | None = self.root
-            for name in path[1:].split(b"/"):
-                if type(found) is not Directory:
-                    return None
-                found.version = None
-                found = found.children.get(name)
-            if type(found) is not Directory or found.epoch != self.epoch:
-                return None
-            found.version = None
-            self._last_path = path
-            self._last_found = found
-        return self._last_found
+            directory = child
+            directory.version = None
+            if directory.node.expires:
+                may_cache = False
+        if directory.epoch != self.epoch:
+            return None
+        if may_cache:
+            if len(self._unshared) >= _MAX_CACHED_DIRECTORIES:
+                self._unshared.clear()
+            self._unshared[path] = directory
+        return directory
+
+    def expiry_above(self, path: bytes) -> int:
+        """Returns when the first of the directories above `path` expires, or 0 for never."""
+        if path.rpartition(b"/")[0] in self._unshared:
+            return 0
+        expires = 0
+        directory = self.root
+        for name in split(path)[:-1]:
+            child = directory.children.get(name)
+            if not isinstance(child, Directory):
+                break
+            directory = child
+            if child.node.expires:
+                expires = earliest(expires, child.node.expires)
+        return expires
 
     def writable_parent(self, names: Sequence[bytes], index: int) -> Directory:
         """Returns the directory in which the entry at `names` may be set or removed."""
@@ -217,7 +244,7 @@ class Tree:
         Missing directories are created with `index`. The path must not lead through a file.
         Views are not told, so only a tree that is being built may be changed through this alone.
         """
-        self._last_found = None
+        self._unshared.clear()
         epoch = self.epoch
         directory = self.root
         if directory.epoch != epoch:
