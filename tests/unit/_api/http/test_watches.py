@@ -130,7 +130,7 @@ async def test_a_one_shot_watch_of_http_1_0_is_ended_by_closing(
     assert b"Transfer-Encoding" not in client.transport.take()
     await write(service, b"1")
     assert orjson.loads(client.transport.take())["node"]["value"] == "1"
-    assert client.transport.ended
+    assert client.transport.closed
 
 
 async def test_connection_close_takes_effect_after_the_event(
@@ -140,7 +140,7 @@ async def test_connection_close_takes_effect_after_the_event(
     assert b"Connection: close\r\n" in client.transport.take()
     await write(service, b"1")
     assert client.transport.take().endswith(LAST_CHUNK)
-    assert client.transport.ended
+    assert client.transport.closed
 
 
 @pytest.mark.parametrize("query", ["", "&stream=true"])
