@@ -270,9 +270,9 @@ async def test_a_client_that_gives_up_waiting_and_asks_again_keeps_the_lock(
         await until(lambda: len(hub))
         await leave_and_wait(leaving, close)
         await settled_keys(api)
-        watchers = len(hub)
+        earlier = hub.list_watchers()
         repetition = asyncio.create_task(api.post_v3(path, message))
-        await until(lambda: len(hub) > watchers)
+        await until(lambda: {*map(id, hub.list_watchers())} - {*map(id, earlier)})
         await api.post_v3("lock/unlock", {"key": holder["key"]})
         assert "error" not in await repetition
         assert await settled_keys(api) == [to_base64("name/1")]
