@@ -28,7 +28,6 @@ from vard_http._config.model import MAX_REQUEST_BYTES
 from vard_http._statemachine import members
 from vard_http._statemachine.mvcc.log.batches import KIND_BATCH
 from vard_http._statemachine.mvcc.log.sliced_txn import KIND_TXN
-from vard_http._statemachine.protection import Protection
 
 NAME = "members"
 
@@ -129,15 +128,6 @@ def _shorten_metrics(patch):
     patch.setattr(prometheus_client, "generate_latest", generate_short_families)
 
 
-def _keep_apis_apart(patch):
-    """Lets neither API's authentication close the other, whose clients would not know of it.
-
-    --unauthenticated-api opens only one of them. tests/e2e/access/ checks the rule itself.
-    """
-    for name in ("v2_needs_v3_root", "v3_needs_v2_root"):
-        patch.setattr(Protection, name, lambda _: False)
-
-
 @contextlib.contextmanager
 def simulated_world(profile, seed, schedule, releases=None):
     """Yields the world, and a function that runs a coroutine on the clients' machine.
@@ -165,7 +155,6 @@ def run_members(profile, seed, steps, schedule, *, full_trace=False):
     """Raises SimulationFailed with the end of the trace, or with all of it."""
     with simulated_world(profile, seed, schedule) as (world, run):
         _shorten_metrics(world.patch)
-        _keep_apis_apart(world.patch)
         world.system.max_steps = EVENTS_PER_STEP * max(steps, 1000)
         cases = world.choices.cases
         try:
