@@ -125,7 +125,7 @@ def test_a_rename_whose_copy_fails_deletes_nothing(cluster, page):
     press(page, "Copy or rename")
     page.get_by_label("New name").fill("/arrived")
     press(page.get_by_role("dialog"), "Rename")
-    expect(page.get_by_role("dialog")).to_contain_text("The rename is incomplete. /arrived/c")
+    expect(page.get_by_role("dialog")).to_contain_text("to /arrived is incomplete. /arrived/c")
     assert [value(cluster.leader(), key) for key in keys] == ["1"] * 3
 
 

@@ -1,14 +1,11 @@
 // Explains a list without keys, which need not mean that there are none.
 
-// Returns whether the user may be unable to read some keys of an API.
-const isLimited = ({ name, cluster: { auth, user } }) => auth[name] && user !== "root";
-
 // Returns the text for an API's keys with a prefix, or in a v2 directory, if none is listed.
 export function noKeysText(api, prefix) {
   const { name, isV2, cluster } = api;
   const isAll = prefix === (isV2 ? "/" : "");
   const where = isAll ? "" : ` ${isV2 ? "in" : "that begin with"} ${api.show(prefix)}`;
-  if (isLimited(api)) return `No keys${where} that you may read.`;
+  if (cluster.auth[name] && cluster.user !== "root") return `No keys${where} that you may read.`;
   const other = isV2 ? "v3" : "v2";
   if (!isAll) return `No ${name} keys${where}.`;
   return cluster.used[other] ? `No keys in ${name}. Choose ${other} above to see its keys.` : "No keys yet.";

@@ -295,6 +295,7 @@ class ApiStorage {
 export class Storage {
   constructor(root, { v2, v3 }) {
     Object.assign(this, { root, v2: new ApiStorage(v2, v3), v3: new ApiStorage(v3, v3) });
+    v3.cluster.addEventListener("credentials", () => v3.cluster.hasFormerUser && this.prefer(null));
   }
 
   // Makes "v2" or "v3" the API that the view opens on, because the user has chosen it somewhere.

@@ -24,12 +24,15 @@ function save(id, record) {
   keep(RECORDS, Object.keys(records).length ? records : null);
 }
 
-// A record names keys, so only its own user sees it.
+// A record names keys, so it ends with the reload that follows a change of the user.
 function show(cluster, id, { user, text, resume }) {
-  const isOwn = !user || user === userOf(cluster);
-  const shown = isOwn ? text : "An action of the former user is incomplete.";
-  const more = isOwn && resume ? [" ", resumers[resume.kind](resume)] : [];
-  notice(id, shown, "warn", ...more).addEventListener("dismiss", () => save(id, null));
+  if (user && user !== userOf(cluster)) {
+    notice("action", "An action of the former user is incomplete.", "warn");
+    if (!cluster.hasFormerUser) save(id, null);
+    return;
+  }
+  const more = resume ? [" ", resumers[resume.kind](resume)] : [];
+  notice(id, text, "warn", ...more).addEventListener("dismiss", () => save(id, null));
 }
 
 // Shows the actions that were unfinished when the page was left.
