@@ -154,7 +154,8 @@ class Leadership:
         # Concurrent callers share the future, so the timeout of one must not cancel it.
         transferred = shielded(self._transferred)
         with contextlib.suppress(TimeoutError):
-            await asyncio.wait_for(transferred, self._election_timeout)
+            async with asyncio.timeout(self._election_timeout):
+                await transferred
         return to in (None, raft.leader_id) and not raft.is_leader
 
     def timeout_error(self, started: float) -> ReplicaError:

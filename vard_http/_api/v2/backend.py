@@ -1,6 +1,6 @@
 """Defines `Backend`, the operations that v2 needs, and implements it for a member.
 
-gateway/ has the other implementation, which stores the v2 keys in a v3 cluster.
+_api/v2_gateway/ has the other implementation, which stores the v2 keys in a v3 cluster.
 """
 
 import asyncio
@@ -122,7 +122,8 @@ class Backend(Protocol):
 async def read_failure(read_barrier: Callable[[], Awaitable[None]]) -> str:
     """Returns the `reason` for /health if a linearizable read fails or is too slow, or else ""."""
     try:
-        await asyncio.wait_for(read_barrier(), HEALTH_TIMEOUT_SECONDS)
+        async with asyncio.timeout(HEALTH_TIMEOUT_SECONDS):
+            await read_barrier()
     except ReplicaError as error:
         return f"RANGE ERROR:{error.cause.decode()}"
     except TimeoutError:

@@ -3,7 +3,6 @@
 
 import { Changes } from "./changes.js";
 import { Cluster, pageOf } from "./cluster.js";
-// `h(tag, attributes, ...children)` creates an HTML element.
 import { $, dialog, h, hasDialogInUse, notice, setText } from "./dom.js";
 import { Events } from "./events.js";
 import { Feed } from "./feed.js";

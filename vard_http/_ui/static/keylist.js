@@ -1,7 +1,6 @@
 // Renders the tree of keys, or the matches of a search, and moves through it with the keyboard.
 // Only the visible rows are in the DOM.
 
-// `h` creates an HTML element and `s` an SVG element.
 import { h, onPress, s, setAttribute, setText, syncChildren } from "./dom.js";
 import { duration, integer, remainingSeconds } from "./measure.js";
 import { noKeysText } from "./nothing.js";
