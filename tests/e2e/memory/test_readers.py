@@ -38,6 +38,9 @@ pytestmark = pytest.mark.timeout(1800)
 
 LARGE_WINDOW = 1 << 30
 SLOW_BYTES_PER_SECOND = 250_000
+FAST_GROUP_BYTES = 400 << 20
+FAST_REQUESTS = 2
+"""Fast clients leave after this much, or they would take all of the member's time."""
 WRITING_BYTES = 1 << 20
 OVERLOAD = (OSError, ConnectionEnded, MalformedResponse, json.JSONDecodeError)
 MISTAKES = {b"HTTP/1.1 %d" % status for status in (400, 403, 405)}
@@ -221,10 +224,12 @@ def status_of(server, request):
                     return 500 if "grpc-status" in fields else int(fields[":status"])
 
 
-async def read(port, request, pace, first_lines):
+async def read(port, request, group, first_lines):
     """Sends `request`, and again whenever the response seems complete or the connection ends."""
     loop = asyncio.get_running_loop()
-    while True:
+    pace = group.pace
+    remaining_bytes = FAST_GROUP_BYTES // group.clients if pace == "fast" else math.inf
+    for _ in range(FAST_REQUESTS) if pace == "fast" else itertools.count():
         with suppress(OSError), socket.socket() as connection:
             connection.setblocking(False)
             connection.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 64 << 10)
@@ -235,6 +240,9 @@ async def read(port, request, pace, first_lines):
             if pace == "stopped":
                 await asyncio.sleep(math.inf)  # Its timer keeps the task from being collected.
             while data:
+                remaining_bytes -= len(data)
+                if remaining_bytes < 0:
+                    return
                 await asyncio.sleep(len(data) / SLOW_BYTES_PER_SECOND if pace == "slow" else 0)
                 async with asyncio.timeout(2):
                     data = await loop.sock_recv(connection, 64 << 10)
@@ -314,9 +322,10 @@ def test_no_member_is_killed_and_a_modest_client_is_served(case, start_member):
         past = position_of(server)
         with modest_client(server), loop_in_thread() as start:
             for _ in range(case.rounds):
-                for name, pace, clients in case.groups:
-                    for _ in range(clients // case.rounds):
-                        start(read(server.port, READS[name](past), pace, first_lines[name]))
+                for group in case.groups:
+                    request = READS[group.read](past)
+                    for _ in range(group.clients // case.rounds):
+                        start(read(server.port, request, group, first_lines[group.read]))
                 past = position_of(server)
                 write(server, case, range(min(case.keys, 1000)), in_v3=in_v3)
             time.sleep(case.stay_seconds)
