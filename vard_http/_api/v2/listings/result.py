@@ -20,6 +20,9 @@ PART_BYTES: Final = 256 << 10
 _PIECE_BYTES: Final = 60 << 10
 """A part is sent in pieces that are too small to be refused while client buffers are short."""
 
+_PIECES_PER_TURN: Final = 4
+"""A reader yields to the event loop after this many pieces."""
+
 _TTL_REUSE_NS: Final = 100_000_000
 """The field `ttl` counts down in seconds, so JSON that has it is shared only for this long."""
 
@@ -152,7 +155,7 @@ class ListingResult:
                     self.has_progressed = True
                     self._on_change(self)
                     yield piece
-                    if not reader.next_piece % (PART_BYTES // _PIECE_BYTES):
+                    if not reader.next_piece % _PIECES_PER_TURN:
                         await asyncio.sleep(0)  # Sending does not yield if the client keeps up.
                 elif self.is_complete:
                     return
