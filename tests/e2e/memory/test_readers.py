@@ -106,6 +106,8 @@ READS = {
     "search-report": lambda _: post("/ui/vard/search", text="d", values=True, limit=1000),
     "changes-report": lambda past: post("/ui/vard/changes", after=past.revision),
     "watchers-report": lambda _: post("/ui/vard/watchers"),
+    "v2-usage-report": lambda _: post("/ui/vard/v2-usage", depth=2, limit=1000),
+    "locks-report": lambda _: post("/ui/vard/locks", limit=1000),
 }
 """Each returns the bytes that a client sends, given the position before the last round."""
 
