@@ -1,7 +1,6 @@
 """Starts a headless Chromium and fails a test on console errors or CSP violations."""
 
 import contextlib
-import os
 import re
 import shutil
 from collections.abc import Iterator
@@ -46,15 +45,10 @@ def chromium_path() -> str:
 
 @contextlib.contextmanager
 def running_browser() -> Iterator[Browser]:
-    """Launches a browser without any open page: Chromium, or the Firefox at $UI_FIREFOX."""
-    firefox = os.environ.get("UI_FIREFOX")
-    path = firefox or chromium_path()
+    """Launches a browser without any open page."""
+    path = chromium_path()
     with sync_playwright() as playwright:
-        if firefox:
-            # This channel drives an unpatched Firefox, by WebDriver BiDi.
-            browser = playwright.firefox.launch(executable_path=path, channel="moz-firefox")
-        else:
-            browser = playwright.chromium.launch(executable_path=path, args=list(FLAGS))
+        browser = playwright.chromium.launch(executable_path=path, args=list(FLAGS))
         yield browser
         browser.close()
 
