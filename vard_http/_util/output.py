@@ -17,6 +17,8 @@ def run_reporting_errors(command: Callable[[], int], prefix: str) -> int:
 
     The command has to flush what it writes, as `click.echo` does, or a failure goes unnoticed.
     """
+    # After a closed pipe, click replaces the streams with wrappers that hide a failed flush.
+    streams = (sys.stdout, sys.stderr)
     try:
         return command()
     except OSError as error:
@@ -25,8 +27,8 @@ def run_reporting_errors(command: Callable[[], int], prefix: str) -> int:
                 print(escape_controls(f"{prefix}{error}"), file=sys.stderr, flush=True)
         return _FAILURE
     finally:
-        _flush_or_discard(sys.stdout)
-        _flush_or_discard(sys.stderr)
+        for stream in streams:
+            _flush_or_discard(stream)
 
 
 def is_closed_output(error: BaseException) -> bool:

@@ -43,5 +43,18 @@ def test_a_closed_pipe_ends_a_command_quietly_and_a_full_disk_with_one_line():
         assert "No space left on device" in message, command
 
 
+def test_a_closed_pipe_is_quiet_with_unbuffered_python_too():
+    reader, writer = os.pipe()
+    os.close(reader)
+    with open(writer, "wb") as closed_pipe:
+        ended = subprocess.run(
+            [sys.executable, "-u", "-m", "vard_http._vardctl", "--version"],
+            stdout=closed_pipe,
+            stderr=subprocess.PIPE,
+            timeout=TIMEOUT_SECONDS,
+        )
+    assert (ended.returncode, ended.stderr) == (1, b"")
+
+
 def test_a_broken_socket_is_not_taken_for_a_closed_output():
     assert not is_closed_output(BrokenPipeError(errno.EPIPE, "Broken pipe"))
