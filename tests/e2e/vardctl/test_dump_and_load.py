@@ -12,6 +12,7 @@ import pytest
 from tests.e2e.vardctl.dumps import read_document
 from tests.harness.clients import v2, v3
 from tests.harness.clients.vardctl import run
+from tests.harness.proxy import Proxy
 from tests.harness.servers.processes import Server, start_server
 from vard_http._backup import TransferError, subtree
 from vard_http._backup.archive_content import read_nodes
@@ -291,6 +292,35 @@ def test_a_dump_that_may_lack_data_fails_and_keeps_the_file(tmp_path: Path) -> N
             assert refused.status == 1
             assert "give --source listing" in refused.err
         assert file.read_bytes() == earlier
+
+
+class _CuttingProxy(Proxy):
+    """Closes the connection once it has forwarded `room` bytes."""
+
+    room = 0
+
+    async def forward(self, connection, writer, data):
+        await super().forward(connection, writer, data[: self.room])
+        self.room = max(0, self.room - len(data))
+        if not self.room:
+            writer.close()
+
+
+def test_a_dump_fails_over_until_it_has_begun_and_then_fails_without_a_file(
+    server: Server, client: Client, tmp_path: Path
+) -> None:
+    for name in "abcde":
+        client.set(f"/app/{name}", "v" * 100_000)
+    file = tmp_path / "dump"
+    with _CuttingProxy(server.port) as proxy:
+        endpoints = f"--endpoints={proxy.url},{server.endpoint.client_url}"
+        assert run(server, endpoints, "dump", "/app", "-o", str(file)).status == 0
+        whole = file.read_bytes()
+        proxy.room = 300_000
+        cut = run(server, endpoints, "dump", "/app", "-o", str(file))
+    assert len(json.loads(whole)["nodes"]) == 6
+    assert (cut.status, file.read_bytes()) == (2, whole)
+    assert "the connection ended within the response" in cut.err
 
 
 def test_a_subtree_is_sent_without_the_other_keys_and_is_no_backup(
