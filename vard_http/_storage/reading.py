@@ -13,13 +13,10 @@ from vard_http._storage.commit_record import COMMIT_RECORD
 from vard_http._storage.errors import StorageError, StorageFull, is_full, unusable
 from vard_http._storage.files import wal_path
 from vard_http._storage.lock import locked_for_reading
-from vard_http._storage.opening import (
-    DATABASE,
-    open_storage,
-    require_database,
-)
+from vard_http._storage.opening import open_storage, require_database
 from vard_http._storage.storage import Storage
 from vard_http._util import system
+from vard_http._util.data_directory import DATABASE
 from vard_http._util.files import is_present, scratch_directory
 from vard_http._util.shell import shell_word
 
