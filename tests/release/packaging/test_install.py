@@ -104,3 +104,23 @@ def test_a_revocation_list_that_the_installed_configuration_ignores_is_reported(
     assert install("site/a") == 0
     assert read_config(CONFIG).client_crl_file == "/etc/vard-http/ca.crl"
     assert installed_files()["ca.crl"] == Path("site/a/ca.crl").read_bytes()
+
+
+@pytest.mark.ci
+def test_an_old_copy_of_the_site_undoes_no_revocation(capsys):
+    shutil.copytree("site", "old")
+    assert main(["revoke", "b"]) == install("site/a") == 0
+    before = installed_files()
+    for file in ("ca.crl", "peer-ca.crl"):
+        assert install("old/a") == install("old/a", "--replace-config") == 1
+        assert f"old/a/{file} lacks" in capsys.readouterr().err
+        assert installed_files() == before
+        shutil.copy(CONFIG.with_name(file), "old/a")
+    assert install("old/a") == 0
+
+
+def test_a_damaged_revocation_list_stays_replaceable():
+    assert install("site/a") == 0
+    CONFIG.with_name("ca.crl").write_text("damaged")
+    assert install("site/a") == 0
+    assert installed_files()["ca.crl"] == Path("site/a/ca.crl").read_bytes()

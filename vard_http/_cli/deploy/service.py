@@ -24,6 +24,7 @@ from vard_http._cli.deploy.handshakes import check_against_installed
 from vard_http._cli.deploy.plan import DeployError
 from vard_http._cli.deploy.templates import CONFIG_FILE
 from vard_http._dial.validity import first_to_expire
+from vard_http._listener.tls.security import parse_revoked_serials
 from vard_http._storage import exists
 from vard_http._util.files import atomic_write
 from vard_http._util.shell import shell_line
@@ -67,6 +68,7 @@ class Installer:
             self._check_same_data_dir(folder, bundle)
         if not is_first and self._has_data_to_keep():
             self._check_same_peer_ca(folder, bundle)
+        self._check_revocations_stay(folder, bundle)
         self._install_system_files()
         directory = self._config_file.parent
         group = directory.stat().st_gid
@@ -83,6 +85,27 @@ class Installer:
         if is_first or not self._has_run():
             self._enable()
         self._check_revocation_lists(bundle)
+
+    def _check_revocations_stay(self, folder: Path, bundle: Bundle) -> None:
+        """Raises DeployError if a list, as in an old copy of the site, would undo a revocation."""
+        for file in revocation_settings(bundle.config).values():
+            installed = self._config_file.parent / Path(file).name
+            if installed.name not in bundle.files:
+                continue
+            try:
+                revoked = parse_revoked_serials(installed.read_bytes())
+            except FileNotFoundError, ValueError:  # An unusable list must stay replaceable.
+                continue
+            try:
+                revoked -= parse_revoked_serials(bundle.files[installed.name])
+            except ValueError as error:
+                raise DeployError(f"{folder / file} is no revocation list: {error}") from None
+            if revoked:
+                raise DeployError(
+                    f"{folder / file} lacks certificates that {installed} revokes; use the newest"
+                    " copy of the site, or copy the installed lists into this member's folder in"
+                    " the site. To accept those certificates again, replace that file yourself"
+                )
 
     def _check_revocation_lists(self, bundle: Bundle) -> None:
         """Raises DeployError if the installed configuration, as one of 0.14, ignores a list."""

@@ -224,10 +224,14 @@ class TlsContexts:
 
 @lru_cache(maxsize=4)
 def _revoked_serials(path: str, _: FileVersion) -> frozenset[int]:
-    """Parses all revocation lists in a file, once per version. Raises OSError or ValueError."""
+    """Reads the revocation lists in a file, once per version. Raises OSError or ValueError."""
+    return parse_revoked_serials(read_file(path))
+
+
+def parse_revoked_serials(data: bytes) -> frozenset[int]:
+    """Returns the serial numbers in all revocation lists of a file. Raises ValueError."""
     from cryptography import x509  # Imported late: it takes 8 MB, and most members never need it.
 
-    data = read_file(path)
     if problem := pem.describe_encoding(data):
         raise ValueError(f"the file {problem}")
     lists = [block.der for block in pem.parse_blocks(data) if block.label == "X509 CRL"]
