@@ -53,3 +53,11 @@ def test_a_script_works_while_its_first_member_is_down(server, tmp_path, fault):
         urls = f"{first.endpoint.client_url},{server.endpoint.client_url}"
         guide = ShellGuide(tmp_path, {"ETCDCTL_ENDPOINTS": urls})
         assert json.loads(guide.request("PUT", "/other?value=v"))["node"]["value"] == "v"
+
+
+def test_the_password_is_in_no_command_line(guide):
+    spy = 'curl() { echo "$@"; command curl "$@"; }; . ./etcd.sh; etcd PUT /shop/k -d value=v'
+    arguments, response = guide.output("-c", spy).splitlines()
+    assert json.loads(response)["node"]["value"] == "v"
+    assert PASSWORD not in arguments
+    assert "Basic" not in arguments
