@@ -60,17 +60,26 @@ class TlsSession(ssl.SSLObject):
         if self.server_side and self.version() == "TLSv1.3":
             self._ticket = self.outgoing.read()
 
+    def read(self, len: int = 1024, buffer: Any = None) -> bytes:
+        try:
+            return super().read(len, buffer)
+        finally:
+            if self._ticket and self.outgoing.pending:  # an alert, or the reply to a key update
+                self._send_ticket()
+
     def write(self, data: Buffer) -> int:
         if self._ticket:
             self._send_ticket()
         return super().write(data)
 
     def unwrap(self) -> None:
-        self._send_ticket()
+        if self._ticket:
+            self._send_ticket()
         super().unwrap()
 
     def _send_ticket(self) -> None:
-        self.outgoing.write(self._ticket)
+        """Puts the ticket first, because records can be decrypted only in their order."""
+        self.outgoing.write(self._ticket + self.outgoing.read())
         self._ticket = b""
 
 

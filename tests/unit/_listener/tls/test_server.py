@@ -108,6 +108,28 @@ def test_a_ticket_resumes_a_session_without_a_certificate(
     assert run(is_resumed()) is not needs_certificate
 
 
+def test_the_ticket_precedes_a_record_that_a_read_produces(settings, ca):
+    """Such a record is an alert, or the reply to a key update, which Python cannot send."""
+    to_server, to_client = ssl.MemoryBIO(), ssl.MemoryBIO()
+    client = trusting_context(ca).wrap_bio(to_client, to_server, server_hostname="127.0.0.1")
+    session = TlsContexts(settings).server_context().wrap_bio(to_server, to_client, True)
+    for side in (client, session):
+        with pytest.raises(ssl.SSLWantReadError):
+            side.do_handshake()
+    client.do_handshake()
+    session.do_handshake()
+    client.write(b"one")
+    assert session.read() == b"one"
+    assert not to_client.pending
+    client.write(b"two")
+    record = to_server.read()
+    to_server.write(record[:-1] + bytes([record[-1] ^ 1]))
+    with pytest.raises(ssl.SSLError):
+        session.read()
+    with pytest.raises(ssl.SSLError, match="ALERT_BAD_RECORD_MAC"):
+        client.read()
+
+
 async def test_plain_http_is_closed_silently_and_logged_once(settings: TlsSettings) -> None:
     with capture_logs() as lines:
         async with serving(TlsContexts(settings)) as port:
