@@ -38,10 +38,14 @@ class OutgoingQueries:
         self._waiting: dict[int, asyncio.Future[Reply]] = {}
 
     def accepts(self, body: bytes) -> bool:
-        """Returns whether `body` is short, and the connection would send it at once."""
+        """Returns whether `body` is short, and the connection would send it at once.
+
+        While a query waits, the connection may have stalled, and it can take longer to notice that
+        than a lease lives. So a retry must take another connection.
+        """
         connection = self._connection
         is_free = not (connection.is_closing() or connection.get_write_buffer_size())
-        return is_free and len(body) <= MAX_QUERY_BYTES
+        return is_free and not self._waiting and len(body) <= MAX_QUERY_BYTES
 
     async def ask(self, path: bytes, body: bytes) -> Reply:
         """Returns the reply to a body that it `accepts`. Raises ConnectionError.

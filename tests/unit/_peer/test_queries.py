@@ -62,6 +62,16 @@ async def test_a_query_that_would_delay_heartbeats_is_not_accepted(link):
     assert not peer.queries.accepts(bytes(MAX_QUERY_BYTES + 1))
 
 
+async def test_no_query_is_accepted_behind_one_that_has_no_reply(link):
+    peer, receiver = link
+    unanswered = asyncio.create_task(peer.queries.ask(b"/", b"first"))
+    _, reply = await receiver.queries.get()
+    assert not peer.queries.accepts(b"retry")
+    reply.set_result(b"late")
+    await unanswered
+    assert peer.queries.accepts(b"next")
+
+
 @pytest.mark.parametrize("content", [Query(1, b"/", b""), Reply(1, 200, b"")])
 def test_a_frame_is_invalid_on_a_connection_that_does_not_carry_it(content):
     with pytest.raises(FrameError):
