@@ -21,7 +21,7 @@ from vard_http._backup.contents import log
 from vard_http._backup.locations.times import truncate_time
 from vard_http._backup.scheduled.preconditions import incarnation_tag
 from vard_http._backup.subtree import INDEX_HEADER
-from vard_http._backup.subtree_endpoint import subtree_parts
+from vard_http._backup.subtree_endpoint import sorting_bytes, subtree_parts
 from vard_http._replica import ReplicaError, ServerReplica
 from vard_http.raft.log import data_bytes
 
@@ -60,6 +60,7 @@ async def backup(service: Service, request: Request) -> Response:
     headers = [(b"Content-Type", b"application/octet-stream"), service.v2_api.cluster_id]
     parts: Iterator[bytes]
     if top is not None:
+        download.holds(replica.store.snapshot_size + sorting_bytes(replica.store.size))
         found = await subtree_parts(service, request, top)
         if isinstance(found, Response):
             return without_cors(found)

@@ -1,7 +1,7 @@
 """Serves GET /vard/backup?v2-subtree=KEY, which streams the v2 nodes at and below a key."""
 
 import asyncio
-from collections.abc import Generator, Iterator
+from collections.abc import Generator, Iterable, Iterator
 from functools import partial
 from heapq import merge
 from itertools import batched
@@ -15,13 +15,21 @@ from vard_http._gocompat.encoding import KEYS_PREFIX
 from vard_http._replica import await_callback
 from vard_http._statemachine.members import V2_DATA_SETTING_PATH
 from vard_http._statemachine.v2 import Directory, Node, StoreError
-from vard_http._statemachine.v2.tree import find, walk
+from vard_http._statemachine.v2.tree import NODE_BYTES, find, walk
 
 _NODES_PER_SLICE: Final = 2000
 """This many nodes are searched before yielding to the event loop."""
 
 _NAMES_PER_SORT: Final = 8 * 1024
 """A directory's names are sorted in runs of this length, between which the event loop runs."""
+
+_SORTING_BYTES_PER_NODE: Final = 16
+"""The runs hold no copies of names, but one reference to each, and two to a subdirectory's."""
+
+
+def sorting_bytes(store_bytes: int) -> int:
+    """Returns the most memory that `sorted_rows` holds for the nodes of a store of this size."""
+    return store_bytes // NODE_BYTES * _SORTING_BYTES_PER_NODE
 
 
 async def subtree_parts(
@@ -51,13 +59,17 @@ def sorted_rows(top: Node | Directory | None, path: bytes) -> Iterator[subtree.R
         yield _row(path, top)
     if not isinstance(top, Directory):
         return
-    stack = [(path + b"/", top, (yield from _sorted_names(top)))]
+    prefix = path + b"/"
+    # A prefix for each level would take the square of a path's length.
+    stack = [(len(prefix), top, (yield from _sorted_names(top)))]
     while stack:
-        prefix, directory, names = stack[-1]
+        length, directory, names = stack[-1]
+        prefix = prefix[:length]
         for name in names:
             child = directory.children[name.removesuffix(b"/")]
             if isinstance(child, Directory) and name.endswith(b"/"):
-                stack.append((prefix + name, child, (yield from _sorted_names(child))))
+                prefix += name
+                stack.append((len(prefix), child, (yield from _sorted_names(child))))
                 break
             yield _row(prefix + name, child)
         else:
@@ -69,14 +81,18 @@ def _sorted_names(directory: Directory) -> Generator[None, None, Iterator[bytes]
 
     A subdirectory is not always next to its content: /a-b sorts between /a and /a/b.
     """
-    runs: list[list[bytes]] = []
+    runs: list[Iterable[bytes]] = []
     for children in batched(directory.children.items(), _NAMES_PER_SORT, strict=False):
         if runs:
             yield None
-        names = [name for name, _ in children]
-        names += [name + b"/" for name, child in children if isinstance(child, Directory)]
-        runs.append(sorted(names))
+        runs.append(sorted([name for name, _ in children]))
+        if directories := [name for name, child in children if isinstance(child, Directory)]:
+            runs.append(map(_with_slash, sorted(directories, key=_with_slash)))
     return iter(merge(*runs))
+
+
+def _with_slash(name: bytes) -> bytes:
+    return name + b"/"
 
 
 def _row(path: bytes, found: Node | Directory) -> subtree.Row:

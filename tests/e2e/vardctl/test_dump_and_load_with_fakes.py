@@ -1,6 +1,7 @@
 """Tests that check, with fake clients, how `dump` reads a subtree and how `load` writes one."""
 
 import time
+import tracemalloc
 from collections.abc import Callable, Iterator
 from contextlib import nullcontext, suppress
 from email.utils import formatdate
@@ -159,6 +160,29 @@ def test_the_pages_have_all_nodes_in_order_however_the_response_is_divided(
     cut = Response(200, headers, body[: rng.randrange(len(body) - 1)])
     with pytest.raises(InvalidAnswer):
         read_subtree(_client(cut, _LISTED), b"/")
+
+
+@pytest.mark.parametrize(
+    "paths",
+    [
+        [b"/1/" + b"n" * 10_000 + b"/d" * 200 + b"/k"],
+        [b"/1/%0500d/k" % number for number in range(2000)],
+    ],
+    ids=["deep", "wide"],
+)
+def test_sorting_holds_no_more_memory_than_a_download_counts_for_it(paths: list[bytes]) -> None:
+    store = Store()
+    for path in paths:
+        store.set(path, b"v", now=1)
+    rows = subtree_endpoint.sorted_rows(store.peek(b"/1"), b"")
+    tracemalloc.start()
+    try:
+        held = max(tracemalloc.get_traced_memory()[0] for _ in rows)
+    finally:
+        tracemalloc.stop()
+
+    buffers = 400_000  # Every download counts 2 MiB for what does not grow with the store.
+    assert held <= subtree_endpoint.sorting_bytes(store.size) + buffers
 
 
 def test_a_page_is_passed_on_before_the_next_is_read_and_the_end_is_required() -> None:
