@@ -17,7 +17,7 @@ import msgspec
 
 from vard_http._backup import TransferError, subtree
 from vard_http._util.units import NANOSECONDS_PER_SECOND
-from vard_http.client import ApiError, Client, InvalidAnswer, Response
+from vard_http.client import ApiError, Client, ClusterUnavailable, InvalidAnswer, Response
 from vard_http.client._tree import (
     Tree,
     TreeEntry,
@@ -78,9 +78,18 @@ def pages_of(tree: Tree) -> Iterator[Tree]:
 def read_subtree(
     client: Client, key: bytes, *, source: Source = "auto", hidden: Iterable[bytes] = ()
 ) -> Subtree:
-    """Returns all pages of `open_subtree` at once."""
-    with open_subtree(client, key, source=source, hidden=hidden) as paged:
-        return paged.read_all()
+    """Returns all pages of `open_subtree`. If a transfer breaks, it asks the next member."""
+    hidden = tuple(hidden)
+    failed: set[str] = set()
+    while True:
+        try:
+            with open_subtree(client, key, source=source, hidden=hidden) as paged:
+                return paged.read_all()
+        except ClusterUnavailable as error:
+            is_repeated = failed.issuperset(error.errors)
+            failed.update(error.errors)
+            if is_repeated or failed.issuperset(client.endpoints):
+                raise
 
 
 @contextmanager

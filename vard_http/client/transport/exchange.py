@@ -304,7 +304,11 @@ class ResponseReader:
 
     def next(self) -> Operation[Response]:
         first, self._first = self._first, None
-        return first or _piece_of((yield Listen(self._timeout)), self._endpoint)
+        try:
+            return first or _piece_of((yield Listen(self._timeout)), self._endpoint)
+        except ClusterUnavailable:
+            self._endpoints.avoid(self._endpoint)
+            raise
 
 
 def _piece_of(outcome: Outcome, endpoint: str) -> Response:
