@@ -41,6 +41,8 @@ def check_options(command: click.Command, ctx: click.Context, words: Sequence[st
             continue
         spelling, equals, value = word.partition("=")
         option = options.get(spelling.lstrip("-"))
+        if option is None and (short := options.get(word[1:2])) and not short.is_flag:
+            option, spelling, equals, value = short, word[:2], "=", word[2:]  # as in `-oFILE`
         if option is None:
             continue  # The parser reports it.
         if remaining and not (equals or option.is_flag):

@@ -1,6 +1,7 @@
 """Lets global options follow the command, by moving them before it."""
 
 from collections.abc import Sequence
+from itertools import takewhile
 from typing import Final
 
 import click
@@ -16,7 +17,7 @@ def split_global_options(ctx: click.Context, args: Sequence[str]) -> tuple[list[
     """Returns the global options, and the command with everything else.
 
     A command's own option of the same name wins, and nothing after `--` is moved. Raises
-    CommandError for an option whose value is empty, or that may be meant as a key's value.
+    CommandError for an option whose value is empty, or that may be meant as an argument.
     """
     command = ctx.command
     global_options = options_of(command, ctx)
@@ -25,6 +26,7 @@ def split_global_options(ctx: click.Context, args: Sequence[str]) -> tuple[list[
     argument_count = 0
     after_key: list[str] = []
     in_place_of_value = ""
+    has_short_help = False
     remaining = list(args)
     while remaining and remaining[0] != "--" and not _is_in_program(command, argument_count):
         word = remaining.pop(0)
@@ -36,8 +38,10 @@ def split_global_options(ctx: click.Context, args: Sequence[str]) -> tuple[list[
             elif subcommand := command.get_command(ctx, word):
                 command = subcommand
             else:
+                argument_count += 1
                 break
             continue
+        has_short_help |= word == "-h"
         name, equals, attached = word.lstrip("-").partition("=")
         following = remaining[0] if remaining else None
         own = options_of(command, ctx).get(name)
@@ -60,6 +64,11 @@ def split_global_options(ctx: click.Context, args: Sequence[str]) -> tuple[list[
             moved += words
             if after_key == [word, *remaining] and _takes_value(command):
                 in_place_of_value = word.partition("=")[0]
+    if _is_in_program(command, argument_count):
+        has_short_help |= "-h" in takewhile(lambda word: word != "--", remaining)
+    if has_short_help and argument_count:  # `lock job df -h` would succeed, and run nothing.
+        reason = "-h may be meant as an argument: put -- before it, or give --help for the help"
+        raise command_error(ExitCode.BAD_ARGUMENTS, reason)
     if in_place_of_value and argument_count == 1 and not remaining[1:]:
         reason = (
             f"{in_place_of_value} may be meant as an option or as VALUE: put the option before KEY,"

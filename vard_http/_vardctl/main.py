@@ -22,7 +22,7 @@ from click.core import ParameterSource
 from vard_http import __version__
 from vard_http._command_line.json_output import JSON_HELP, only_json, write_json
 from vard_http._command_line.spellings import kept_command, option_with_kept
-from vard_http._command_line.words import check_options
+from vard_http._command_line.words import check_options, reject_unused
 from vard_http._util.escapes import one_line
 from vard_http._util.invisible import clean_variables
 from vard_http._util.output import run_reporting_errors
@@ -217,6 +217,9 @@ def _add_examples(command: click.Command, name: str) -> None:
 def _print_version(ctx: click.Context, _parameter: click.Parameter, given: bool) -> None:
     if not given or ctx.resilient_parsing:
         return
+    if ctx.meta[_COMMAND_NAME]:
+        reason = "-v is --version, which runs no command; --debug prints the requests"
+        raise command_error(ExitCode.BAD_ARGUMENTS, reason)
     if ctx.params["json"]:
         with only_json():
             write_json({"version": __version__})
@@ -393,7 +396,13 @@ def _print_version(ctx: click.Context, _parameter: click.Parameter, given: bool)
 @click.pass_context
 def vardctl(ctx: click.Context, /, **_: Any) -> None:
     """Inspect and change a vard_http or etcd cluster, through its v2 or v3 API."""
-    ctx.obj = Session(resolve_options(ctx))
+    options = resolve_options(ctx)
+    name, colon, password = options.username.partition(":")
+    if not name:
+        reject_unused("without --user", "password")
+    elif colon and password != options.password:
+        reject_unused("for a user that is given as NAME:PASSWORD", "password")
+    ctx.obj = Session(options)
 
 
 def session_for(**given: object) -> Session:

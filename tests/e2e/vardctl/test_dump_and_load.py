@@ -323,6 +323,34 @@ def test_a_dump_fails_over_until_it_has_begun_and_then_fails_without_a_file(
     assert "the connection ended within the response" in cut.err
 
 
+def test_load_reads_from_the_next_member_if_a_transfer_breaks(
+    server: Server, client: Client
+) -> None:
+    for name in "abcde":
+        client.set(f"/app/{name}", "v" * 100_000)
+    file = run(server, "dump", "/app").out.encode()
+    with _CuttingProxy(server.port) as proxy:
+        proxy.room = 300_000
+        endpoints = f"--endpoints={proxy.url},{server.endpoint.client_url}"
+        loaded = run(server, "--no-sync", endpoints, "load", stdin=file)
+        assert (loaded.status, proxy.room) == (0, 0)
+        assert "6 unchanged" in loaded.err
+        proxy.room = 300_000
+        assert run(server, "--no-sync", f"--endpoints={proxy.url}", "load", stdin=file).status == 2
+
+
+def test_a_dash_as_the_output_is_standard_output(
+    server: Server, client: Client, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    client.set("/app", "v")
+
+    printed = run(server, "dump", "/app", "-o", "-").out
+
+    assert not list(tmp_path.iterdir())
+    assert json.loads(printed)["nodes"] == [{"key": "/app", "value": "v"}]
+
+
 def test_a_subtree_is_sent_without_the_other_keys_and_is_no_backup(
     server: Server, client: Client
 ) -> None:

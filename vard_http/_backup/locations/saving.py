@@ -54,6 +54,8 @@ class Saved(NamedTuple):
 
 def file_address(address: str, recipients: Recipients) -> str:
     """Returns `address`, or a new name in it if it is a location. Raises as `is_location` does."""
+    if address == "-":  # `backup - | gzip` would succeed, and save nothing.
+        raise TransferError("a backup cannot go to standard output: give a file in place of -")
     if not is_location(address) and not _is_new_prefix(address):
         return address
     name = f"manual-{format_stamp(clocks.time_ns())}{SUFFIX}{recipients.suffix}"

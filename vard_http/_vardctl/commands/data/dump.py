@@ -48,7 +48,7 @@ _DESCRIPTOR_DIRECTORIES: Final = (Path("/dev/fd"), Path("/proc/self/fd"))
 @click.option(
     "--output",
     "-o",
-    type=click.Path(dir_okay=False, path_type=Path),
+    type=click.Path(dir_okay=False, allow_dash=True, path_type=Path),
     metavar="FILE",
     help="Write to FILE instead of standard output. Only its owner can read it.",
 )
@@ -84,6 +84,8 @@ def dump(
     cannot provide all of that, the command needs --source listing. A v3 dump is exact, and includes
     the keys' leases. Without KEY, all keys are dumped. That needs --v2 or --v3 if v3 has keys.
     """
+    if output == Path("-"):
+        output = None
     is_to_stdout = output is None or _descriptor_of(output) == _STDOUT
     # The null device stands in for a closed standard output, and would accept the dump.
     if sys.__stdout__ is None and is_to_stdout:
