@@ -156,13 +156,11 @@ class PlainServer:
         self._connections.close()
 
 
-class UvloopServer:
-    """Does what `PlainServer` does through uvloop's own server, which slices help to keep up.
+class SlicingFactory:
+    """Makes the protocols for uvloop's own server, and now and then accepts a slice beside it.
 
-    A connection that was accepted just before `close` still gets its protocol afterwards.
+    A connection that uvloop has accepted just before its server closes still gets its protocol.
     """
-
-    _server: asyncio.Server
 
     def __init__(
         self, listening: socket.socket, make_protocol: Callable[[], asyncio.Protocol]
@@ -172,18 +170,12 @@ class UvloopServer:
         self._connections = PlainConnections(make_protocol)
         self._next_slice_at = -math.inf
 
-    async def start(self, backlog: int) -> None:
-        loop = asyncio.get_running_loop()
-        self._server = await loop.create_server(
-            self._on_accept, sock=self._listening, backlog=backlog
-        )
-
-    def close(self) -> None:
-        self._server.close()
-        self._connections.close()
-
-    def _on_accept(self) -> asyncio.Protocol:
+    def __call__(self) -> asyncio.Protocol:
         if clocks.monotonic() >= self._next_slice_at:
             accept_slice(self._listening, self._connections.start, sys.maxsize)
             self._next_slice_at = clocks.monotonic() + SLICE_INTERVAL_SECONDS
         return self._make_protocol()
+
+    def close(self) -> None:
+        """Closes the connections of a slice that are still starting."""
+        self._connections.close()

@@ -14,7 +14,7 @@ import uvloop
 from vard_http._config.urls import UNIX_SCHEMES, address_of, scheme_of
 from vard_http._dial import dialing
 from vard_http._gocompat.host_port import split_host_port
-from vard_http._listener.acceptor import PlainServer, UvloopServer
+from vard_http._listener.acceptor import PlainServer, SlicingFactory
 from vard_http._listener.gate import Gate
 from vard_http._listener.tls import TlsContexts, TlsServer
 from vard_http._util import system
@@ -229,11 +229,23 @@ async def _start_listener(
             bound.socket, make_protocol, security, plain=bound.plain, one_at_a_time=one_at_a_time
         )
     elif isinstance(asyncio.get_running_loop(), uvloop.Loop) and not (one_at_a_time or path):
-        listener = UvloopServer(bound.socket, make_protocol)
-        await listener.start(BACKLOG)
+        listener = await _start_uvloop_server(bound.socket, make_protocol)
     else:
         listener = PlainServer(bound.socket, make_protocol, one_at_a_time=one_at_a_time)
     return listener if path is None else _UnixListener(listener, Path(path))
+
+
+async def _start_uvloop_server(
+    listening: socket.socket, make_protocol: Callable[[], asyncio.Protocol]
+) -> Listener:
+    """Does what `PlainServer` does, in less time for each connection."""
+    factory = SlicingFactory(listening, make_protocol)
+    loop = asyncio.get_running_loop()
+    server = await loop.create_server(factory, sock=listening, backlog=BACKLOG)
+    listener = contextlib.ExitStack()
+    listener.callback(factory.close)
+    listener.callback(server.close)
+    return listener
 
 
 class _UnixListener(NamedTuple):
