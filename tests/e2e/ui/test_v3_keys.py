@@ -21,7 +21,7 @@ from tests.e2e.ui.steps import (
     value_v3,
 )
 from tests.harness.clients.browser import open_page
-from tests.harness.clients.reports import enable_v3_auth
+from tests.harness.clients.reports import b64, enable_v3_auth
 from tests.harness.servers.cluster import Cluster
 from tests.harness.servers.processes import Server
 from vard_http import embed
@@ -46,22 +46,28 @@ def test_a_change_is_shown_and_restored(cluster: Cluster, page: Page) -> None:
     assert value_v3(server, b"past") == b"a\nB\nc"
 
 
-def test_restoring_does_not_overwrite_a_concurrent_change(cluster: Cluster, page: Page) -> None:
+@pytest.mark.parametrize("is_deleted", [False, True])
+def test_restoring_does_not_overwrite_a_concurrent_change(
+    cluster: Cluster, page: Page, is_deleted: bool
+) -> None:
     server = cluster.servers[0]
+    key = "revived" if is_deleted else "raced"
     for value in (b"old", b"newer"):
-        put_v3(server, b"raced", value)
-    view = open_v3(page, "raced")
+        put_v3(server, key.encode(), value)
+    if is_deleted:
+        call_v3(server, "kv/deleterange", {"key": b64(key)})
+    view = open_v3(page, key)
     view.get_by_role("list", name="History").get_by_role("listitem").last.click()
     back = view.get_by_role("button", name="Restore this value")
     expect(back).to_be_enabled()
-    put_v3(server, b"raced", b"theirs")
+    put_v3(server, key.encode(), b"theirs")
     expect(view.get_by_label("Value", exact=True)).to_have_value("theirs")
     back.click()
     expect(view.get_by_label("Difference").first).to_contain_text("- theirs")
-    assert value_v3(server, b"raced") == b"theirs"
+    assert value_v3(server, key.encode()) == b"theirs"
     view.get_by_role("button", name="Overwrite with mine").click()
     expect(view.locator(".message")).to_contain_text("Saved")
-    assert value_v3(server, b"raced") == b"old"
+    assert value_v3(server, key.encode()) == b"old"
 
 
 def test_a_deleted_key_is_restored(cluster: Cluster, page: Page) -> None:

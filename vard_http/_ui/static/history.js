@@ -206,8 +206,9 @@ export class KeyHistory {
   }
 
   // Shows the diff of a change or, with `withNow`, the diff from that change to the current
-  // value. A restore is refused if the key has changed since the revision `seen`.
-  async #choose(change, withNow = false, seen = this.editor.node?.modifiedIndex) {
+  // value. A restore is refused if the key has changed since the revision `seen`, which is null
+  // for an absent key.
+  async #choose(change, withNow = false, seen = this.editor.node?.modifiedIndex ?? null) {
     Object.assign(this, { chosen: change, withNow, seen, drawnFor: this.#state });
     const choosing = (this.choosing = {});
     const isOutdated = () => choosing !== this.choosing || this.chosen !== change;
