@@ -1,5 +1,6 @@
 """The reports about keys: usage, search, locks and Kubernetes objects."""
 
+import asyncio
 import json
 import random
 
@@ -18,7 +19,7 @@ from tests.harness.clients.reports import (
 )
 from tests.harness.waiting import wait_until
 from vard_http._monitoring.reports import changes as changes_module
-from vard_http._monitoring.reports import holders, v2_usage
+from vard_http._monitoring.reports import endpoints, holders, v2_usage
 from vard_http.embed import Server
 
 pytestmark = pytest.mark.smoke
@@ -134,6 +135,46 @@ def test_one_report_has_the_queue_of_a_lock_and_the_times_of_its_leases(server, 
     monkeypatch.setattr(holders, "MAX_LIST_BYTES", 1)
     found = report(server, "locks")
     assert (len(found["queues"][0]["contenders"]), len(found["details"])) == (1, 1)
+
+
+def after_the_first_slice(monkeypatch, change):
+    """Lets `change` run while the next report waits between two slices."""
+    run = endpoints._run_with_pauses
+
+    async def interrupted(slices):
+        next(slices, None)
+        await asyncio.to_thread(change)
+        await run(slices)
+
+    monkeypatch.setattr(endpoints, "_run_with_pauses", interrupted)
+
+
+def test_the_queue_of_a_lock_is_of_one_revision(server, monkeypatch):
+    with v3_client(server) as client:
+        a, b, c, d = sorted((client.grant(600) for _ in range(4)), key="{:x}".format)
+
+        def join(*leases):
+            for lease in leases:
+                client.put(f"job/{lease:x}", "", lease=lease)
+
+        def replace_contenders():
+            client.revoke(b)
+            client.revoke(c)
+            join(a, d)  # The scan has passed the new holder's key, but not its waiter's.
+            send(server, "POST", "/v3/kv/compaction", json.dumps({"revision": 7}))
+
+        join(b, c)
+        monkeypatch.setattr(holders, "_KEYS_PER_SLICE", 1)
+        after_the_first_slice(monkeypatch, replace_contenders)
+        (queue,) = report(server, "locks")["queues"]
+    assert ([int(each["lease"]) for each in queue["contenders"]], queue["count"]) == ([b, c], 2)
+
+
+@pytest.mark.parametrize("enable_auth", [enable_v2_auth, enable_v3_auth])
+def test_a_report_is_refused_if_auth_is_enabled_during_its_scan(monkeypatch, enable_auth):
+    with Server(bcrypt_cost=4) as server:
+        after_the_first_slice(monkeypatch, lambda: enable_auth(server))
+        assert send(server, "POST", "/vard/locks", "{}")[0] == 401
 
 
 @pytest.mark.parametrize("id", [0x4EB91B3D4F4764D, -0xABCDEF])

@@ -107,6 +107,8 @@ async def readable_ranges(
         raise _unauthorized()
     ranges = _readable_within(service, name, whole)
     yield ranges, ranges != [whole]
+    if not await _may_use_v3_without_users(service, request):
+        raise _unauthorized()
     if _readable_within(service, name, whole) != ranges:
         raise _permissions_changed()
 

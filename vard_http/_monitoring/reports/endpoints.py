@@ -19,7 +19,7 @@ from vard_http._api.common.request import (
     without_cors,
 )
 from vard_http._api.common.route_table import Handler
-from vard_http._api.common.scans import scan, unless_replaced
+from vard_http._api.common.scans import pinned, scan, unless_replaced
 from vard_http._api.http.service import Service
 from vard_http._api.v3.leases.lease_forwarding import LeaseForwarder
 from vard_http._api.v3.leases.lessor import LeaseQuery
@@ -210,7 +210,8 @@ class ReportEndpoints:
                 report = search.report()
                 holders = Holders(store, self._replica.v3.history_rules, ranges)
                 slices = unless_replaced(self._replica, holders.run(report, query.limit))
-                await _run_with_pauses(slices)
+                with pinned(store):
+                    await _run_with_pauses(slices)
             granted = {id: lease.ttl for id in lease_ids(report) if (lease := store.leases.get(id))}
             left = await self._seconds_left(list(granted), request.address)
         report.times = {str(id): reports.LeaseTime(granted[id], left.get(id)) for id in granted}

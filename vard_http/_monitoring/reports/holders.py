@@ -1,6 +1,7 @@
 """Describes the locks and leases that locks.py has found: who holds them, and since when.
 
-Its generators yield True after each slice of work. The store may change in between.
+Its generators yield True after each slice of work. The store may change in between, but must be
+pinned, because each queue is read as of one revision.
 """
 
 from collections.abc import Generator, Iterator
@@ -67,31 +68,33 @@ class Holders:
         assert end is not None  # The prefix ends in a slash.
         return any(first <= prefix and (last or end) >= end for first, last in self._ranges)
 
-    def _items(self, prefix: bytes, *, with_deleted: bool) -> Iterator[list[Item]]:
-        """Yields the keys with a prefix in slices, between which the store may change."""
+    def _items(self, prefix: bytes, bound: int) -> Iterator[list[Item]]:
+        """Yields in slices the keys with a prefix that may exist as of the stamp `bound`."""
         revisions = self._store.revisions
         first: bytes | None = prefix
         while first is not None:
-            bound = 0 if with_deleted else revisions.committed_end
             items, first = revisions.visit(first, end_of(prefix), bound, _KEYS_PER_SLICE)
             yield items
 
     def _queue(self, name: bytes, limit: int, max_bytes: int) -> _Slices[LockQueue]:
         """Orders the keys below a lock's name as etcd's clients do: the oldest holds the lock."""
         queue = LockQueue(name, 0, [])
-        oldest: list[tuple[int, bytes]] = []
-        for items in self._items(name + b"/", with_deleted=False):
-            live = [(item.created, item.key) for item in items if item.created]
+        bound = self._store.revisions.committed_end
+        oldest: list[tuple[int, bytes, int]] = []
+        for items in self._items(name + b"/", bound):
+            stamps = ((item, item.before(bound)) for item in items)
+            live = [
+                (self._created(item, stamp), item.key, stamp)
+                for item, stamp in stamps
+                if not is_deletion(stamp)
+            ]
             queue.count += len(live)
             oldest = nsmallest(limit, oldest + live)
             yield True
-        for created, key in oldest:
+        for created, key, stamp in oldest:
             if max_bytes <= 0:
                 break
-            contender = self._contender(key, created)
-            if contender is None:
-                queue.count -= 1
-                continue
+            contender = self._contender(key, stamp)
             if contender.since and not queue.contenders:
                 handover = yield from self._handover(name + b"/", created)
                 contender.since = max(contender.since, handover)
@@ -100,22 +103,23 @@ class Holders:
             yield True
         return queue
 
-    def _contender(self, key: bytes, created: int) -> Contender | None:
-        """Returns the key that the revision `created` has created, unless it is gone by now."""
-        revisions = self._store.revisions
-        item = revisions.get_live(key)
-        if item is None or item.created != created or created > revisions.revision:
-            return None
-        fields = fields_of(revisions.kv(item.before(revisions.committed_end)))
+    def _created(self, item: Item, stamp: int) -> int:
+        """Returns the create revision of a key's put. Only that of the latest is in the index."""
+        if stamp == item.last:
+            return item.created
+        return fields_of(self._store.revisions.kv(stamp)).created
+
+    def _contender(self, key: bytes, stamp: int) -> Contender:
+        fields = fields_of(self._store.revisions.kv(stamp))
         lease = str(fields.lease) if fields.lease else None
-        value = fields.value
-        return Contender(key, value[:_VALUE_BYTES], len(value), lease, *self._author(key, created))
+        author = self._author(key, fields.created)
+        return Contender(key, fields.value[:_VALUE_BYTES], len(fields.value), lease, *author)
 
     def _handover(self, prefix: bytes, created: int) -> _Slices[int]:
         """Returns when the last key left that was ahead of the one from `created`, or 0."""
         joined = start_of(created + 1)
         last = (0, b"")
-        for items in self._items(prefix, with_deleted=True):
+        for items in self._items(prefix, joined):
             for item in items:
                 if item.last >= joined and not is_deletion(item.before(joined)):
                     # A contender that has left may have queued again under the same key.
