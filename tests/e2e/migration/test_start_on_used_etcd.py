@@ -323,3 +323,19 @@ def test_two_directories_without_a_common_entry_are_not_taken_for_one_history(tm
         restore(restored, cluster, saved)
         both = ("import", *data_dirs([old, restored]), "--into", tmp_path / "new")
         assert "may have been restored or forced since" in run(*both, status=1)
+
+
+def test_a_put_that_a_forced_start_has_left_only_in_the_database_is_no_damage():
+    with running_cluster("etcd", 3, [STABLE_LEADER]) as cluster:
+        survivor, lost = cluster.leader(), cluster.followers()
+        for value in ("first", "last"):
+            v3.put(survivor, "key", value)
+        # This stores the last put in the database. The log does not yet say that it is committed.
+        assert "error" not in v3.post_v3(survivor, "maintenance/defragment")
+        for server in (survivor, *lost):
+            server.kill()
+        force(survivor)
+        assert v3.get(survivor, "key") == "last"
+        survivor.terminate()
+        replace_program([survivor])
+        assert v3.get(survivor, "key") == "last"

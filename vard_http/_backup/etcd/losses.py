@@ -27,13 +27,16 @@ def lacks_last_put(
 
     Only a put without a condition shows this, because the outcome of any other request depends on
     the earlier keys. The `rules` have the database's alarms and accounts, so the search ends at a
-    change of those.
+    change of those. It also ends at a change of the members, because a forced start replaces the
+    last entries with one, although the database may have their changes.
     """
     if stored.compacted > stored.revision:
         return False  # A compaction removes the last changes, if they were deletions.
     last_alarm = max(log.indexes([Topic.ALARM]), default=0)
+    reconfigurations = (each for each in log.indexes([Topic.MEMBERSHIP]) if each <= index)
+    after = max((last_alarm, *reconfigurations))
     topics = (Topic.KEYS, Topic.LEASE, Topic.OTHER)
-    earlier = [each for each in log.indexes(topics, last_alarm) if each <= index]
+    earlier = [each for each in log.indexes(topics, after) if each <= index]
     for request in map(decode_entry, log.read(reversed(earlier))):
         if not isinstance(request, InternalRequest) or (write := request.write()) is None:
             continue
