@@ -76,6 +76,8 @@ class Http1Writer(ResponseWriter):
         self._early_bytes = 0
         """This much of _RESPONSE_START was sent already, and the next write has to skip it."""
         self._has_written = False
+        self._unwritten_bytes = 0
+        """This much of a long response has yet to reach the transport."""
         self._drained: asyncio.Future[None] | None = None
 
     @abstractmethod
@@ -153,6 +155,8 @@ class Http1Writer(ResponseWriter):
         parts, keep_alive = render(response, head, cors, date, keep_alive=keep_alive)
         if len(parts[1]) > WRITE_SLICE_BYTES:
             # Writing a long body in one call would block the event loop.
+            self._unwritten_bytes = sum(map(len, parts))
+            self._update_reservation()
             handler.spawn(self._write_in_slices(parts, keep_alive=keep_alive), self)
             return
         self.write(b"".join(parts))
@@ -163,10 +167,12 @@ class Http1Writer(ResponseWriter):
     ) -> None:
         """Writes a serialized response, yielding to the event loop after each slice."""
         for part in parts:
-            rest = memoryview(part)
-            while rest:
-                self.write(rest[:WRITE_SLICE_BYTES])
-                rest = rest[WRITE_SLICE_BYTES:]
+            for start in range(0, len(part), WRITE_SLICE_BYTES):
+                # This is a copy. A view would keep all of the body for as long as it is unsent.
+                data = bytes(part[start : start + WRITE_SLICE_BYTES])
+                self._unwritten_bytes -= len(data)
+                self.write(data)
+                self._update_reservation()
                 await asyncio.sleep(0)
         self.finish_response(keep_alive=keep_alive)
 

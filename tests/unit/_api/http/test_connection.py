@@ -86,6 +86,21 @@ async def test_a_long_response_is_written_in_slices(service: Service, client: Cl
     assert value in response.body
 
 
+async def test_a_long_response_is_counted_before_it_is_written(
+    service: Service, client: Client
+) -> None:
+    """Otherwise the next long response would be built before this one has delayed it."""
+    value = b"v" * (5 * WRITE_SLICE_BYTES)
+    service.v2_api.store.set(b"/1/k", value, now=1)
+    memory = client.connection.limiter.memory
+    client.send(GET)
+    while len(client.transport.written) < len(value):
+        assert len(client.transport.written) + memory.used_bytes > len(value)
+        await asyncio.sleep(0)
+    await client.responses("GET")
+    await until(lambda: not memory.used_bytes)
+
+
 async def test_responses_do_not_depend_on_where_the_requests_are_split(
     handler: ClientHandler,
 ) -> None:
