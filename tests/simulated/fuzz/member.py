@@ -59,7 +59,8 @@ class Member:
     def __init__(self) -> None:
         self.machine = ServerMachine()
         self.store = self.machine.store
-        self.protection = Protection(self.store, V3Applier(MemoryRows()))
+        self.v3 = V3Applier(MemoryRows())
+        self.protection = Protection(self.store, self.v3)
         self.quota = Quota(self.machine, 0, lambda: 1 << 40, lambda: FreeSpace(0, 0))
         self.key_memory = KeyMemory(self.machine, ReplicaSettings("fuzz", (), 1, 1.0))
         self.peer_clocks = PeerClocks(StoppedTime)
