@@ -13,6 +13,7 @@ from tests.simulated.simulator.members.standby import link
 from tests.simulated.simulator.members.standby.accounts import add_users, new_password
 from tests.simulated.simulator.members.standby.drill import PATIENCE_SECONDS, alarm, call
 from tests.simulated.simulator.system.clock import SECOND
+from vard_http._api.v2.backend import MemberBackend
 from vard_http._protobuf import administration as admin
 from vard_http._protobuf import messages as pb
 from vard_http._protobuf.messages import AlarmType
@@ -36,7 +37,9 @@ async def _raised(site, kind):
 
 @contextlib.asynccontextmanager
 async def _v2_key(drill):
-    await drill.world.api.request(drill.source.any_host(), "PUT", _V2_KEY, "value=")
+    """Writes a key as through a member that runs 0.14 or lags, which ignores the fence."""
+    with mock.patch.object(MemberBackend, "_is_fenced_against", return_value=False):
+        await drill.world.api.request(drill.source.any_host(), "PUT", _V2_KEY, "value=")
     yield
     await drill.world.api.request(drill.source.any_host(), "DELETE", _V2_KEY)
 
