@@ -8,7 +8,7 @@ add calls to every request.
 import asyncio
 import enum
 from abc import abstractmethod
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from typing import Any, Final
 
 from vard_http._listener.handler import (
@@ -155,12 +155,24 @@ class Http1Writer(ResponseWriter):
         parts, keep_alive = render(response, head, cors, date, keep_alive=keep_alive)
         if len(parts[1]) > WRITE_SLICE_BYTES:
             # Writing a long body in one call would block the event loop.
-            self._unwritten_bytes = sum(map(len, parts))
-            self._update_reservation()
-            handler.spawn(self._write_in_slices(parts, keep_alive=keep_alive), self)
+            self._start_slices(parts, keep_alive=keep_alive)
             return
         self.write(b"".join(parts))
         self.finish_response(keep_alive=keep_alive)
+
+    def _start_slices(self, parts: Sequence[bytes | bytearray], *, keep_alive: bool) -> None:
+        """Counts a long response and begins to write it, or else drops it at once.
+
+        Closing another connection would free its response only in the next iteration of the event
+        loop, and many reads can end in this one.
+        """
+        size = sum(map(len, parts))
+        if not self._limiter.memory.can_reserve(size, address=self.address):
+            self.abort()
+            return
+        self._unwritten_bytes = size
+        self._update_reservation()
+        self._handler.spawn(self._write_in_slices(parts, keep_alive=keep_alive), self)
 
     async def _write_in_slices(
         self, parts: Iterable[bytes | bytearray], *, keep_alive: bool

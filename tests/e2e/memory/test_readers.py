@@ -108,6 +108,7 @@ READS = {
     "watchers-report": lambda _: post("/ui/vard/watchers"),
     "v2-usage-report": lambda _: post("/ui/vard/v2-usage", depth=2, limit=1000),
     "locks-report": lambda _: post("/ui/vard/locks", limit=1000),
+    "v2-key": lambda _: get("/v2/keys/d/0?quorum=true"),
 }
 """Each returns the bytes that a client sends, given the position before the last round."""
 
@@ -301,6 +302,7 @@ def all_at_once(*prefixes):
 
 SLOW_LISTINGS = Case((ReaderGroup("v2-listing", "slow", 6),), rounds=6, stay_seconds=0)
 MANY_LISTINGS = Case(tuple(ReaderGroup("v2-listing", pace, 48) for pace in PACES), 45_000, 20)
+MANY_LARGE_VALUES = Case((ReaderGroup("v2-key", "slow", 600),), 40, 700_000)
 HOLDERS_OF_OLD_VALUES = ("backup", "v2-listing", "v3-range-json")
 FULL_KEYS = Case(tuple(ReaderGroup(read, "slow", 6) for read in HOLDERS_OF_OLD_VALUES), keys=1080)
 
@@ -311,6 +313,7 @@ FULL_KEYS = Case(tuple(ReaderGroup(read, "slow", 6) for read in HOLDERS_OF_OLD_V
         pytest.param(SLOW_LISTINGS, id="slow-listings"),
         pytest.param(MANY_LISTINGS, id="many-listings"),
         pytest.param(FULL_KEYS, id="full-keys"),
+        pytest.param(MANY_LARGE_VALUES, id="many-large-values"),
         pytest.param(all_at_once("v2-"), id="all-of-v2"),
         pytest.param(all_at_once("ui-"), id="all-of-the-ui"),
         pytest.param(all_at_once(""), id="everything"),

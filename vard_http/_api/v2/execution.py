@@ -22,6 +22,7 @@ from vard_http._api.v2.metering import Caller, KeysMeter, MeteredRequest
 from vard_http._api.v2.rendered_files import RenderedFiles
 from vard_http._config.identity import format_id
 from vard_http._listener import BrokenBody, MemoryBudget
+from vard_http._listener.handler import LARGE_WRITE_BYTES
 from vard_http._listener.responses import SuccessResponse, header_block
 from vard_http._replica import (
     REQUEST_BUCKETS_SECONDS,
@@ -31,7 +32,7 @@ from vard_http._replica import (
 )
 from vard_http._statemachine.key_history import author_of
 from vard_http._statemachine.protection import Identity
-from vard_http._statemachine.v2 import Event, Listing, StoreError, errors
+from vard_http._statemachine.v2 import Event, Listing, Node, StoreError, errors
 from vard_http._util import clocks
 
 Respond = Callable[[Response], None]
@@ -67,6 +68,7 @@ class KeysService:
     ) -> None:
         self.backend = backend
         self.limits = limits
+        self.memory = memory
         self.authorizer = authorizer
         self.accounting = accounting
         self.meter = KeysMeter(accounting, self.authorizer)
@@ -180,7 +182,7 @@ class KeysService:
         if type(operation) is Get:
             if operation.quorum:
                 self.received[b"QGET"] += 1
-                backend.read_index(partial(self._get, operation, b"QGET", request))
+                backend.read_index(partial(self._get_confirmed, operation, request))
             else:
                 self.received[method] += 1
                 self._get(operation, method, request, None)
@@ -192,6 +194,19 @@ class KeysService:
             request.respond(self.too_many_watchers())
         else:
             watch(operation)
+
+    def _get_confirmed(self, get: Get, request: MeteredRequest, error: ReplicaError | None) -> None:
+        """Continues a quorum read. One of a large value waits for its turn and for memory.
+
+        A quorum confirms many reads at once, whose responses would all be built before one is sent.
+        """
+        node = self.backend.store.peek(get.path)
+        memory = self.memory
+        is_large = type(node) is Node and len(node.value or b"") > LARGE_WRITE_BYTES
+        if is_large and not error and not (memory.congested and memory.spares(request.address)):
+            memory.when_uncongested(partial(self._get, get, b"QGET", request, None))
+        else:
+            self._get(get, b"QGET", request, error)
 
     def _get(
         self,

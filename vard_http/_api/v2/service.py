@@ -28,7 +28,6 @@ class V2Service(KeysService):
         """`protection` is None in a gateway, which has no accounts of its own."""
         super().__init__(backend, limits, accounting, memory, authorizer)
         self.store = backend.store
-        self.memory = memory
         self.delivery = EventDelivery(backend.store, memory)
         self.watch_shares = Shares(Budget.V2_WATCHES, limits.watchers, memory.shares)
         authorizer.passwords.shares = memory.shares

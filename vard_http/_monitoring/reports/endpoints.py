@@ -239,6 +239,7 @@ class ReportEndpoints:
     ) -> reports.ChangesReport:
         await self._catch_up()
         async with readable_ranges(self._service, request, b"") as (ranges, _):
+            await self._service.memory.uncongested(request.address)  # It has whole values.
             return changes_after(self._replica.mvcc.revisions, query.after, ranges)
 
     async def _objects_of(self, keys: list[bytes]) -> dict[bytes, StoredObject | None]:

@@ -15,6 +15,7 @@ from vard_http._listener import ConnectionLimiter, MemoryBudget
 from vard_http._listener.connection import MAX_READ_AHEAD_BYTES, MAX_REQUESTS_PER_ITERATION
 from vard_http._listener.handler import WRITE_SLICE_BYTES
 from vard_http._listener.http1 import MAX_DISCARDED_BYTES, find_head_end
+from vard_http._listener.memory import Reservation
 
 KEY = "/v2/keys/k"
 GET = request_bytes("GET", KEY)
@@ -99,6 +100,32 @@ async def test_a_long_response_is_counted_before_it_is_written(
         await asyncio.sleep(0)
     await client.responses("GET")
     await until(lambda: not memory.used_bytes)
+
+
+async def test_a_long_response_that_does_not_fit_is_not_kept(
+    service: Service, client: Client
+) -> None:
+    memory = client.connection.limiter.memory
+    memory.limit = 4 * WRITE_SLICE_BYTES
+    service.v2_api.store.set(b"/1/k", b"v" * memory.limit, now=1)
+    client.send(GET)
+    assert client.transport.aborted
+    assert not memory.used_bytes
+
+
+async def test_a_quorum_read_of_a_large_value_waits_for_memory(
+    service: Service, client: Client
+) -> None:
+    value = b"v" * WRITE_SLICE_BYTES
+    service.v2_api.store.set(b"/1/k", value, now=1)
+    unread = Reservation()
+    service.memory.reserve(unread, service.memory.limit // 3, None)
+    client.send(request_bytes("GET", f"{KEY}?quorum=true"))
+    await service.replica.requests.read_barrier()
+    assert not client.transport.written
+    service.memory.release(unread)
+    (response,) = await client.responses("GET")
+    assert value in response.body
 
 
 async def test_responses_do_not_depend_on_where_the_requests_are_split(
