@@ -305,7 +305,9 @@ class Http1Connection(asyncio.Protocol, Http1Writer):
         transport = self._transport
         if transport is None:
             return
-        size = len(self._buffer) + self._request_bytes + self._unwritten_bytes
+        size = len(self._buffer) + self._request_bytes
+        if self._unwritten_bytes:
+            size += self._count_unwritten()
         if self._state is _BODY and self._body is not None and self._head is not None:
             size += self._head.memory_bytes + len(self._body.data)
         if self.write_paused:

@@ -166,13 +166,20 @@ class Http1Writer(ResponseWriter):
         Closing another connection would free its response only in the next iteration of the event
         loop, and many reads can end in this one.
         """
-        size = sum(map(len, parts))
-        if not self._limiter.memory.can_reserve(size, address=self.address):
+        self._unwritten_bytes = sum(map(len, parts))
+        if not self._limiter.memory.can_reserve(self._count_unwritten(), address=self.address):
+            self._unwritten_bytes = 0
             self.abort()
             return
-        self._unwritten_bytes = size
         self._update_reservation()
         self._handler.spawn(self._write_in_slices(parts, keep_alive=keep_alive), self)
+
+    def _count_unwritten(self) -> int:
+        """Returns how much of a long response's rest counts: at most what delays further ones.
+
+        So a client that reads at once also gets a response that is larger than the budget.
+        """
+        return min(self._unwritten_bytes, self._limiter.memory.congestion_bytes + 1)
 
     async def _write_in_slices(
         self, parts: Iterable[bytes | bytearray], *, keep_alive: bool

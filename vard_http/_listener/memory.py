@@ -168,9 +168,14 @@ class MemoryBudget:
         return self.congested and not self.spares(address)
 
     @property
+    def congestion_bytes(self) -> int:
+        """Returns how much may wait for clients without delaying large responses."""
+        return self.limit // 4
+
+    @property
     def congested(self) -> bool:
         """Returns whether large responses must wait. See `when_uncongested`."""
-        return self._backlog_bytes > self.limit // 4
+        return self._backlog_bytes > self.congestion_bytes
 
     def when_uncongested(self, wake: Callable[[], object]) -> None:
         """Calls `wake` once the congestion has ended. Waiters are woken in order of arrival."""

@@ -107,10 +107,11 @@ async def test_a_long_response_that_does_not_fit_is_not_kept(
 ) -> None:
     memory = client.connection.limiter.memory
     memory.limit = 4 * WRITE_SLICE_BYTES
+    memory.reserve(Reservation(), memory.limit - 1, None)
     service.v2_api.store.set(b"/1/k", b"v" * memory.limit, now=1)
     client.send(GET)
     assert client.transport.aborted
-    assert not memory.used_bytes
+    assert memory.used_bytes == memory.limit - 1
 
 
 async def test_a_quorum_read_of_a_large_value_waits_for_memory(
