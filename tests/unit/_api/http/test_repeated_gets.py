@@ -50,6 +50,11 @@ def draw_requests(rng):
             yield "GET", "/v2/keys" + rng.choice(KEYS) + query
 
 
+def has_fixed_length(body):
+    """An expiration has no trailing zeros, and a HEAD does not show whether its key has one."""
+    return bool(body) and b"expiration" not in body
+
+
 def send_all(port, requests):
     with Connection(port) as connection:
         responses = [connection.request(*request) for request in requests]
@@ -60,7 +65,7 @@ def send_all(port, requests):
             [
                 _VARYING.sub(b"", f"{name}: {value}".encode())
                 for name, value in each.head.headers
-                if name != "Content-Length" or b"expiration" not in each.body
+                if name != "Content-Length" or has_fixed_length(each.body)
             ],
         )
         for each in responses
