@@ -74,7 +74,7 @@ class _Guard:
 
     The client then asks again, and learns the cause. But nobody has checked the password of a watch
     that began without authentication. So a client that has sent credentials is first identified
-    anew, and its events are held back meanwhile.
+    again, and its events are held back meanwhile.
     """
 
     _service: V2Service

@@ -101,7 +101,7 @@ def _check_callers(local: Data) -> Exit | None:
     """Returns Exit if this member has founded, for a second time, a cluster that has since grown.
 
     It has lost its disk, its flags list only itself, and the others did not call at its start. One
-    caller is not enough, because a forgotten disk must not stop a cluster that was begun anew.
+    caller is not enough, because a forgotten disk must not stop a cluster that was created again.
     """
     ours = local.claim.incarnation
     if ours is None or ours.origin != "created" or len(local.members) > 1:
