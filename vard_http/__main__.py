@@ -87,6 +87,9 @@ def _run(module: str, *, without: str = "", is_server: bool = False) -> int:
         return _die_by(signal.SIGINT)
     except _Terminated as terminated:
         return _die_by(terminated.number)
+    # Python restores the default handler as it exits. A late Ctrl-C would then replace the status,
+    # which matters for a command such as `move`, where Ctrl-C is the usual way to finish.
+    signal.signal(signal.SIGINT, signal.SIG_IGN)
     return status
 
 

@@ -1,4 +1,4 @@
-"""A signal ends a command cleanly at any point of its start, even during the imports."""
+"""A signal ends a command cleanly during its start, and changes nothing once it has finished."""
 
 import asyncio
 import signal
@@ -23,6 +23,18 @@ from vard_http.__main__ import {command}
 sys.exit({command}())
 """
 
+INTERRUPT_DURING_EXIT = """
+import os, signal, sys
+
+class Interrupter:
+    def __del__(self, kill=os.kill, pid=os.getpid(), number=signal.SIGINT):
+        kill(pid, number)
+
+deleted_at_exit = Interrupter()
+from vard_http.__main__ import {command}
+sys.exit({command}())
+"""
+
 
 @pytest.mark.ci
 @pytest.mark.parametrize(
@@ -38,6 +50,17 @@ def test_ctrl_c_during_import_leaves_no_traceback(command: str, argument: str, m
     ended = subprocess.run([sys.executable, "-c", code, argument], capture_output=True)
     assert ended.stderr == b""
     assert ended.returncode == -signal.SIGINT
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize(
+    ("command", "arguments"), [("main", ["move", "--unknown"]), ("ctl", ["--unknown"])]
+)
+def test_ctrl_c_during_the_exit_leaves_the_status(command, arguments):
+    code = INTERRUPT_DURING_EXIT.format(command=command)
+    ended = subprocess.run([sys.executable, "-c", code, *arguments], capture_output=True)
+    assert b"--unknown" in ended.stderr
+    assert ended.returncode == 2
 
 
 @pytest.mark.parametrize("number", first_in_smoke([signal.SIGTERM, signal.SIGINT]))
