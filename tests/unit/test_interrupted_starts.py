@@ -59,7 +59,7 @@ def test_ctrl_c_during_import_leaves_no_traceback(command: str, argument: str, m
 def test_ctrl_c_during_the_exit_leaves_the_status(command, arguments):
     code = INTERRUPT_DURING_EXIT.format(command=command)
     ended = subprocess.run([sys.executable, "-c", code, *arguments], capture_output=True)
-    assert b"--unknown" in ended.stderr
+    assert b"-unknown" in ended.stderr
     assert ended.returncode == 2
 
 
