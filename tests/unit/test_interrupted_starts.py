@@ -54,13 +54,14 @@ def test_ctrl_c_during_import_leaves_no_traceback(command: str, argument: str, m
 
 @pytest.mark.ci
 @pytest.mark.parametrize(
-    ("command", "arguments"), [("main", ["move", "--unknown"]), ("ctl", ["--unknown"])]
+    ("command", "arguments", "status"),
+    [("main", ["move", "--unknown"], 2), ("ctl", ["--unknown"], 1)],
 )
-def test_ctrl_c_during_the_exit_leaves_the_status(command, arguments):
+def test_ctrl_c_during_the_exit_leaves_the_status(command, arguments, status):
     code = INTERRUPT_DURING_EXIT.format(command=command)
     ended = subprocess.run([sys.executable, "-c", code, *arguments], capture_output=True)
     assert b"-unknown" in ended.stderr
-    assert ended.returncode == 2
+    assert ended.returncode == status
 
 
 @pytest.mark.parametrize("number", first_in_smoke([signal.SIGTERM, signal.SIGINT]))
