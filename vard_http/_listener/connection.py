@@ -36,7 +36,7 @@ import asyncio
 import sys
 from collections.abc import Callable
 from functools import partial
-from typing import Any, Final, cast
+from typing import Final, cast
 
 from vard_http._listener.addresses import remote_address
 from vard_http._listener.body import BodyReader, BrokenBody, BrokenBodyError
@@ -103,10 +103,8 @@ class Http1Connection(asyncio.Protocol, Http1Writer):
         "_input_arrived",
         "_is_first_request",
         "_processing",
-        "_progress_bytes",
         "_repeated_end",
         "_request_bytes",
-        "_route",
         "_scanned",
         "_secure",
         "departure",
@@ -124,12 +122,10 @@ class Http1Connection(asyncio.Protocol, Http1Writer):
         self._repeated_end: bytes | None = None
         """A request that ends like this may repeat an earlier GET; see `Repeater`."""
         self._after_post = False
-        self._route: Any = None
         self._body: BodyReader | None = None
         self._has_reservation = False
         self._request_bytes = 0
         """The memory of the request that the handler has, if it is large."""
-        self._progress_bytes = 0
         self._charge: Charge | None = None
         self._processing = False
         self._eof = False
@@ -305,9 +301,11 @@ class Http1Connection(asyncio.Protocol, Http1Writer):
         transport = self._transport
         if transport is None:
             return
-        size = len(self._buffer) + self._request_bytes
-        if self._unwritten_bytes:
-            size += self._count_unwritten()
+        size = len(self._buffer) + self._request_bytes + self._response_bytes
+        server_bytes = self._request_bytes
+        if self._buffer and self._state is _HANDLING and self._awaits_handler():
+            # Otherwise pipelined requests could cause the congestion that the first one waits out.
+            server_bytes += len(self._buffer)
         if self._state is _BODY and self._body is not None and self._head is not None:
             size += self._head.memory_bytes + len(self._body.data)
         if self.write_paused:
@@ -329,10 +327,15 @@ class Http1Connection(asyncio.Protocol, Http1Writer):
             size,
             timeout,
             restart_timeout=restart,
-            server_bytes=self._request_bytes,
+            server_bytes=server_bytes,
             progressed=progressed,
             address=self.address,
         )
+
+    def _awaits_handler(self) -> bool:
+        """Returns whether the response has yet to begin, and will not take forever to do so."""
+        has_begun = self._response_bytes or self._has_written
+        return not (has_begun or self._handler.may_wait_forever(self._route))
 
     def _process_buffer(self) -> None:
         """Parses and serves the buffered requests until one is incomplete or has to wait."""

@@ -27,7 +27,7 @@ _POSTED_READS: Final = re.compile(
             | auth/(authenticate|status|(user|role)/(get|list))
             | watch | election/observe | lock/lock | election/campaign
         )
-        | (/vard)?/(describe|history|search|slow|traffic|usage|watchers)
+        | (/vard)?/(changes|describe|history|locks|search|slow|traffic|(v2-)?usage|watchers)
     )""",
     re.VERBOSE,
 )

@@ -237,6 +237,18 @@ class RequestHandler(ABC):
         """Returns whether a complete request is executed even if its client has left."""
         return False
 
+    def refuses_response(
+        self, head: Head, route: Any, size: int, memory: MemoryBudget, address: str, /
+    ) -> bool:
+        """Returns whether TOO_MANY_REQUESTS has to replace a large response that does not fit.
+
+        That never happens to a write, which has been executed. The budget makes room for its
+        response by closing connections, first those that have stalled.
+        """
+        if memory.can_reserve(memory.counted_bytes(size), address=address):
+            return False
+        return type(route) is Response or not self.is_write(head, route)
+
     def is_duplex(self, head: Head, route: Any, /) -> bool:
         """Returns whether a request whose body has no known length goes to `serve_duplex`."""
         return False

@@ -8,11 +8,12 @@ add calls to every request.
 import asyncio
 import enum
 from abc import abstractmethod
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable
 from typing import Any, Final
 
 from vard_http._listener.handler import (
     LARGE_WRITE_BYTES,
+    TOO_MANY_REQUESTS,
     WRITE_SLICE_BYTES,
     RequestHandler,
     ResponseWriter,
@@ -70,14 +71,16 @@ class Http1Writer(ResponseWriter):
         """Holds the bytes that were received but are not parsed yet."""
         self._head: Head | None = None
         """The head of the current request. It is None between requests."""
+        self._route: Any = None
         self._must_close = False
         """True if the body was not read to its end, so no further request can be found."""
         self._missing_chunk_bytes = 0
         self._early_bytes = 0
         """This much of _RESPONSE_START was sent already, and the next write has to skip it."""
         self._has_written = False
-        self._unwritten_bytes = 0
-        """This much of a long response has yet to reach the transport."""
+        self._response_bytes = 0
+        """The budget counts this much for a long response, until its last slice is written."""
+        self._progress_bytes = 0
         self._drained: asyncio.Future[None] | None = None
 
     @abstractmethod
@@ -153,46 +156,34 @@ class Http1Writer(ResponseWriter):
             return
         keep_alive = head.fields.keep_alive and not self._must_close
         parts, keep_alive = render(response, head, cors, date, keep_alive=keep_alive)
-        if len(parts[1]) > WRITE_SLICE_BYTES:
+        size = len(parts[1])
+        memory = self._limiter.memory
+        if size > LARGE_WRITE_BYTES and handler.refuses_response(
+            head, self._route, size, memory, self.address
+        ):
+            self.respond(TOO_MANY_REQUESTS)
+        elif size > WRITE_SLICE_BYTES:
             # Writing a long body in one call would block the event loop.
-            self._start_slices(parts, keep_alive=keep_alive)
-            return
-        self.write(b"".join(parts))
-        self.finish_response(keep_alive=keep_alive)
-
-    def _start_slices(self, parts: Sequence[bytes | bytearray], *, keep_alive: bool) -> None:
-        """Counts a long response and begins to write it, or else drops it at once.
-
-        Closing another connection would free its response only in the next iteration of the event
-        loop, and many reads can end in this one.
-        """
-        self._unwritten_bytes = sum(map(len, parts))
-        if not self._limiter.memory.can_reserve(self._count_unwritten(), address=self.address):
-            self._unwritten_bytes = 0
-            self.abort()
-            return
-        self._update_reservation()
-        self._handler.spawn(self._write_in_slices(parts, keep_alive=keep_alive), self)
-
-    def _count_unwritten(self) -> int:
-        """Returns how much of a long response's rest counts: at most what delays further ones.
-
-        So a client that reads at once also gets a response that is larger than the budget.
-        """
-        return min(self._unwritten_bytes, self._limiter.memory.congestion_bytes + 1)
+            self._response_bytes = memory.counted_bytes(size)
+            self._update_reservation()
+            handler.spawn(self._write_in_slices(parts, keep_alive=keep_alive), self)
+        else:
+            self._write(b"".join(parts))
+            self.finish_response(keep_alive=keep_alive)
 
     async def _write_in_slices(
         self, parts: Iterable[bytes | bytearray], *, keep_alive: bool
     ) -> None:
-        """Writes a serialized response, yielding to the event loop after each slice."""
+        """Writes a serialized response as fast as the client reads it, yielding between slices."""
         for part in parts:
             for start in range(0, len(part), WRITE_SLICE_BYTES):
+                await self.drained()
                 # This is a copy. A view would keep all of the body for as long as it is unsent.
-                data = bytes(part[start : start + WRITE_SLICE_BYTES])
-                self._unwritten_bytes -= len(data)
-                self.write(data)
+                self._write(bytes(part[start : start + WRITE_SLICE_BYTES]))
+                self._progress_bytes += WRITE_SLICE_BYTES
                 self._update_reservation()
                 await asyncio.sleep(0)
+        self._response_bytes = 0
         self.finish_response(keep_alive=keep_alive)
 
     def _send_success(self, data: bytes) -> None:
@@ -254,13 +245,16 @@ class Http1Writer(ResponseWriter):
 
     def write(self, data: bytes | memoryview) -> None:
         """Sends bytes of a response that is already serialized, such as a proxied one."""
-        transport = self._transport
-        if transport is None or transport.is_closing():
-            return
         if len(data) > LARGE_WRITE_BYTES and not self._limiter.memory.can_reserve(
             len(data), address=self.address
         ):
             self.abort()
+        else:
+            self._write(data)
+
+    def _write(self, data: bytes | memoryview) -> None:
+        transport = self._transport
+        if transport is None or transport.is_closing():
             return
         self._has_written = True
         transport.write(self._skip_early_bytes(data) if self._early_bytes else data)

@@ -377,7 +377,7 @@ class Http2Exchange:
         self._release_ticket()
         body = response.body
         is_long = len(body) > WRITE_SLICE_BYTES
-        if is_long and not self._connection.memory.can_reserve(len(body), address=self.address):
+        if is_long and self._refuses(len(body)):
             self.respond(TOO_MANY_REQUESTS)
             return
         block = response.block
@@ -393,11 +393,17 @@ class Http2Exchange:
             return
         self._output.send_headers(self._stream, *fields)
         if is_long:
-            self._hold(len(body), waits_for_client=True)
+            self._hold(self._connection.memory.counted_bytes(len(body)), waits_for_client=True)
             self._connection.flush_soon(len(body))
             self._handler.spawn(self._send_in_slices(memoryview(body)), self)
         else:
             self.end(bytes(body))
+
+    def _refuses(self, size: int) -> bool:
+        if self._head is None or self._is_head_request:
+            return False
+        memory = self._connection.memory
+        return self._handler.refuses_response(self._head, self._route, size, memory, self.address)
 
     async def _send_in_slices(self, body: memoryview) -> None:
         """Sends a long body as fast as the client reads it, so that other streams continue."""

@@ -10,13 +10,16 @@ Because reads are delayed first, they never cause a write to be rejected. While 
 or rejected, unread HTTP/2 streams are reset, and then the connections of stalled clients are
 closed. A client that keeps sending and reading is disconnected only if that has not freed enough.
 
+The large response to an executed v2 write waits only while both of the first two rows apply, and
+then ahead of all reads.
+
 Reclaimable memory, which its owner can free at any time, counts only towards the last row.
 
 If one address causes the shortage, the first two rows do not apply to clients that hold little.
 """
 
 import asyncio
-from collections import Counter, OrderedDict
+from collections import Counter, OrderedDict, deque
 from collections.abc import Callable, Iterable
 from typing import Final, Protocol
 
@@ -115,6 +118,7 @@ class MemoryBudget:
         self._closing_bytes = 0
         self._usage: dict[Abortable, _Usage] = {}
         self._waiting: OrderedDict[Callable[[], object], None] = OrderedDict()
+        self._waiting_writes: deque[Callable[[], object]] = deque()
         self._last_wakeup = 0.0
         """Records when a waiter was last woken, or when the first one started to wait."""
         self._waking = False
@@ -168,21 +172,32 @@ class MemoryBudget:
         return self.congested and not self.spares(address)
 
     @property
-    def congestion_bytes(self) -> int:
-        """Returns how much may wait for clients without delaying large responses."""
-        return self.limit // 4
-
-    @property
     def congested(self) -> bool:
         """Returns whether large responses must wait. See `when_uncongested`."""
-        return self._backlog_bytes > self.congestion_bytes
+        return self._backlog_bytes > self.limit // 4
+
+    def counted_bytes(self, response_bytes: int) -> int:
+        """Returns how much of a long response counts: at most what delays further ones.
+
+        So a client that keeps reading also gets a response that is larger than the budget.
+        """
+        return min(response_bytes, self.limit // 4 + 1)
 
     def when_uncongested(self, wake: Callable[[], object]) -> None:
         """Calls `wake` once the congestion has ended. Waiters are woken in order of arrival."""
-        if not self._waiting:
-            self._last_wakeup = asyncio.get_running_loop().time()
+        self._start_waiting()
         self._waiting[wake] = None
         self._wake_soon()
+
+    def when_write_may_respond(self, wake: Callable[[], object]) -> None:
+        """Calls `wake` ahead of all reads, and during a congestion too unless memory is short."""
+        self._start_waiting()
+        self._waiting_writes.append(wake)
+        self._wake_soon()
+
+    def _start_waiting(self) -> None:
+        if not (self._waiting or self._waiting_writes):
+            self._last_wakeup = asyncio.get_running_loop().time()
 
     def stop_waiting(self, wake: Callable[[], object]) -> None:
         """Undoes `when_uncongested`, so that the queue does not keep an ended call alive."""
@@ -301,20 +316,27 @@ class MemoryBudget:
                 del self._heavy[address]
         usage.size = size
         usage.backlog = backlog
-        if self._waiting:
+        if self._waiting or self._waiting_writes:
             self._wake_soon()
 
+    @property
+    def _may_wake(self) -> bool:
+        if self._waiting_writes:
+            return not (self.congested and self.under_pressure)
+        return bool(self._waiting) and not self.congested
+
     def _wake_soon(self) -> None:
-        if self._waiting and not (self._waking or self.congested):
+        if not self._waking and self._may_wake:
             self._waking = True
             asyncio.get_running_loop().call_soon(self._wake)
 
     def _wake(self) -> None:
         """Wakes a single waiter, because its response may cause congestion again."""
         self._waking = False
-        if self._waiting and not self.congested:
+        if self._may_wake:
             self._last_wakeup = asyncio.get_running_loop().time()
-            wake, _ = self._waiting.popitem(last=False)
+            writes = self._waiting_writes
+            wake = writes.popleft() if writes else self._waiting.popitem(last=False)[0]
             wake()
             self._wake_soon()
 
@@ -364,7 +386,8 @@ class MemoryBudget:
             self._reset_unread_streams()
         if self._waiting or self.under_pressure:
             self._close_stalled(self.limit // 4)
-        if self._waiting and now - self._last_wakeup >= STARVATION_TIMEOUT_SECONDS:
+        has_waiters = self._waiting or self._waiting_writes
+        if has_waiters and now - self._last_wakeup >= STARVATION_TIMEOUT_SECONDS:
             # Congestion ends when the backlog alone is down to a quarter of the budget.
             self._close_largest(self.limit // 4 + self.used_bytes - self._backlog_bytes)
         self._timer = loop.call_later(CHECK_INTERVAL_SECONDS, self._tick) if self._usage else None

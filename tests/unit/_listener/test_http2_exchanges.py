@@ -20,6 +20,7 @@ from vard_http._listener import (
 )
 from vard_http._listener.http2_connection import MAX_UNSENT_BYTES
 from vard_http._listener.http2_frames import CANCEL, INTERNAL_ERROR, PROTOCOL_ERROR
+from vard_http._listener.memory import Reservation
 from vard_http._listener.responses import Response
 
 BODY_LIMIT = 100_000
@@ -43,6 +44,9 @@ class Handler(RequestHandler):
 
     def body_limit(self, head, route):
         return BODY_LIMIT
+
+    def is_write(self, head, route):
+        return route == b"/write"
 
     def serve(self, head, route, body, writer):
         self.requests.append((head, body, writer))
@@ -264,6 +268,30 @@ async def test_a_long_response_that_is_not_read_does_not_block_other_streams(cli
     client.h2.reset_stream(stalled)
     client.exchange()
     assert client.limiter.memory.used_bytes == 0
+
+
+@pytest.mark.parametrize(
+    ("method", "path", "status"),
+    [("GET", "/slow", b"429"), ("HEAD", "/slow", b"200"), ("PUT", "/write", b"200")],
+)
+async def test_a_response_that_does_not_fit_is_refused_only_to_a_read(method, path, status):
+    memory = MemoryBudget(8 << 20)
+    client = Client(ConnectionLimiter(memory=memory))
+    stream = client.request(method, path)
+    memory.reserve(Reservation(), memory.limit - 1000, None)
+    client.writer.respond(Response(200, (), bytes(1 << 20)))
+    assert await client.finished(stream) is None
+    assert client.headers[stream][b":status"] == status
+    assert (client.bodies[stream] == bytes(1 << 20)) == (method == "PUT")
+
+
+async def test_a_response_that_exceeds_the_budget_reaches_a_client_that_reads():
+    client = Client(ConnectionLimiter(memory=MemoryBudget(1 << 20)))
+    stream = client.request("GET", "/slow")
+    client.writer.respond(Response(200, (), bytes(2 << 20)))
+    assert await client.finished(stream) is None
+    assert client.bodies[stream] == bytes(2 << 20)
+    assert not client.transport.closed
 
 
 async def test_a_client_may_disable_header_compression(client):

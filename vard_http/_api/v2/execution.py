@@ -20,6 +20,7 @@ from vard_http._api.v2.listings.result import ListingResult, Reader
 from vard_http._api.v2.listings.service import ListingService
 from vard_http._api.v2.metering import Caller, KeysMeter, MeteredRequest
 from vard_http._api.v2.rendered_files import RenderedFiles
+from vard_http._api.v2.waiting_reads import WaitingReads
 from vard_http._config.identity import format_id
 from vard_http._listener import BrokenBody, MemoryBudget
 from vard_http._listener.handler import LARGE_WRITE_BYTES
@@ -55,6 +56,11 @@ class _AwaitingCaller:
     disconnected = False
 
 
+def _is_large(node: object) -> bool:
+    """Returns whether `node` is a file whose response has to wait for the clients' memory."""
+    return type(node) is Node and len(node.value or b"") > LARGE_WRITE_BYTES
+
+
 class KeysService:
     """Serves /v2/keys on a `Backend`, and counts the requests for /metrics."""
 
@@ -83,7 +89,8 @@ class KeysService:
         self._headers_position: tuple[int, int, int] | None = None
         self._success_headers = b""
         """All reads between two writes have the same headers."""
-        self._listings = ListingService(memory)
+        self._waiting_reads = WaitingReads(memory)
+        self._listings = ListingService(memory, self._waiting_reads)
 
     def handle_keys(
         self,
@@ -188,7 +195,7 @@ class KeysService:
                 self._get(operation, method, request, None)
         elif type(operation) is Write:
             self.received[method] += 1
-            callback = partial(self._respond_with_outcome, method, request, operation.brief)
+            callback = partial(self._write_applied, method, request, operation.brief)
             backend.propose(operation.command, callback, author)
         elif 0 < self.limits.watchers <= backend.store.watchers:
             request.respond(self.too_many_watchers())
@@ -200,11 +207,10 @@ class KeysService:
 
         A quorum confirms many reads at once, whose responses would all be built before one is sent.
         """
-        node = self.backend.store.peek(get.path)
         memory = self.memory
-        is_large = type(node) is Node and len(node.value or b"") > LARGE_WRITE_BYTES
-        if is_large and not error and not (memory.congested and memory.spares(request.address)):
-            memory.when_uncongested(partial(self._get, get, b"QGET", request, None))
+        is_large = not error and _is_large(self.backend.store.peek(get.path))
+        if is_large and not (memory.congested and memory.spares(request.address)):
+            self._waiting_reads.add(request, partial(self._get, get, b"QGET", request, None))
         else:
             self._get(get, b"QGET", request, error)
 
@@ -224,6 +230,11 @@ class KeysService:
             self._respond_with_outcome(method_label, request, False, store_error)
             return
         if type(result) is Event:
+            if _is_large(result.node) and self.memory.delays(request.address):
+                self._waiting_reads.add(
+                    request, partial(self._get, get, method_label, request, None)
+                )
+                return
             headers = self.success_headers(result.index)
             response = SuccessResponse(200, headers, self.files.body_of(result))
             request.respond(response, self.durations[method_label])
@@ -267,6 +278,23 @@ class KeysService:
                 on_begin=reader.set_connection,
             )
             request.begin_stream(response, durations)
+
+    def _write_applied(
+        self, method_label: bytes, request: MeteredRequest, brief: bool, outcome: Outcome
+    ) -> None:
+        """Responds to a write. Responses with large values are built one at a time.
+
+        A short request can have a long response, and many writes are applied at once.
+        """
+        if (
+            type(outcome) is Event
+            and not (brief and outcome.node)  # Only the response to a deletion is never brief.
+            and (_is_large(outcome.node) or _is_large(outcome.prev))
+        ):
+            respond = partial(self._respond_with_outcome, method_label, request, brief, outcome)
+            self.memory.when_write_may_respond(respond)
+        else:
+            self._respond_with_outcome(method_label, request, brief, outcome)
 
     def _respond_with_outcome(
         self,

@@ -102,31 +102,142 @@ async def test_a_long_response_is_counted_before_it_is_written(
     await until(lambda: not memory.used_bytes)
 
 
-async def test_a_long_response_that_does_not_fit_is_not_kept(
-    service: Service, client: Client
+@pytest.mark.parametrize("size", [WRITE_SLICE_BYTES // 2, 4 * WRITE_SLICE_BYTES])
+async def test_a_response_that_does_not_fit_is_refused_only_to_a_read(
+    service: Service, handler: ClientHandler, size: int
 ) -> None:
-    memory = client.connection.limiter.memory
-    memory.limit = 4 * WRITE_SLICE_BYTES
-    memory.reserve(Reservation(), memory.limit - 1, None)
-    service.v2_api.store.set(b"/1/k", b"v" * memory.limit, now=1)
+    memory = MemoryBudget(4 * WRITE_SLICE_BYTES)
+    memory.reserve(Reservation(), memory.limit - 1000, None)
+    client = Client(handler, ConnectionLimiter(memory=memory))
+    service.v2_api.store.set(b"/1/k", b"v" * size, now=1)
     client.send(GET)
-    assert client.transport.aborted
-    assert memory.used_bytes == memory.limit - 1
+    assert not client.transport.aborted
+    (refusal,) = await client.responses("GET")
+    assert refusal.status == 429
+    assert memory.used_bytes == memory.limit - 1000
+    client.send(put())
+    (response,) = await client.responses("PUT")
+    assert response.status == 200
+    assert b"v" * size in response.body
+    assert not client.transport.aborted
 
 
-async def test_a_quorum_read_of_a_large_value_waits_for_memory(
-    service: Service, client: Client
+async def test_a_long_response_is_written_as_fast_as_it_is_read(
+    service: Service, handler: ClientHandler
 ) -> None:
-    value = b"v" * WRITE_SLICE_BYTES
+    """Otherwise one that exceeds the budget would reach only a client that outruns the server."""
+    memory = MemoryBudget(4 * WRITE_SLICE_BYTES)
+    client = Client(handler, ConnectionLimiter(memory=memory))
+    transport = client.transport
+    value = b"v" * (3 * memory.limit)
+    service.v2_api.store.set(b"/1/k", value, now=1)
+    client.send(GET)
+    while len(transport.written) < len(value):
+        size = len(transport.written)
+        client.connection.pause_writing()
+        for _ in range(5):
+            await asyncio.sleep(0)
+        assert len(transport.written) == size
+        client.connection.resume_writing()
+        await until(lambda size=size: len(transport.written) > size)
+    (response,) = await client.responses("GET")
+    assert value in response.body
+    await until(lambda: not memory.used_bytes)
+
+
+async def test_a_long_response_that_has_just_fit_is_not_cut_off(
+    service: Service, handler: ClientHandler
+) -> None:
+    memory = MemoryBudget(40 * WRITE_SLICE_BYTES)
+    client = Client(handler, ConnectionLimiter(memory=memory))
+    value = b"v" * (2 * WRITE_SLICE_BYTES)
+    memory.reserve(Reservation(), memory.limit - len(value) - 1000, None)
+    service.v2_api.store.set(b"/1/k", value, now=1)
+    client.send(GET)
+    await until(lambda: client.transport.aborted or len(client.transport.written) > len(value))
+    assert not client.transport.aborted
+
+
+@pytest.mark.parametrize("query", ["", "?quorum=true"])
+async def test_a_read_of_a_large_value_waits_for_memory(
+    service: Service, client: Client, query: str
+) -> None:
+    value = b"v" * (WRITE_SLICE_BYTES // 2)
     service.v2_api.store.set(b"/1/k", value, now=1)
     unread = Reservation()
     service.memory.reserve(unread, service.memory.limit // 3, None)
-    client.send(request_bytes("GET", f"{KEY}?quorum=true"))
+    client.send(request_bytes("GET", KEY + query))
     await service.replica.requests.read_barrier()
     assert not client.transport.written
     service.memory.release(unread)
     (response,) = await client.responses("GET")
     assert value in response.body
+
+
+async def test_a_read_that_has_waited_is_freed_without_the_garbage_collector(
+    service: Service, client: Client
+) -> None:
+    """In the aiohttp application, a request keeps its response."""
+    service.v2_api.store.set(b"/1/k", b"v" * (WRITE_SLICE_BYTES // 2), now=1)
+    gc.collect()
+    gc.disable()
+    try:
+        for _ in range(20):
+            client.send(request_bytes("GET", f"{KEY}?quorum=true"))
+            await client.responses("GET")
+        assert gc.collect() < 20
+    finally:
+        gc.enable()
+
+
+async def test_a_waiting_read_is_dropped_when_its_client_leaves(
+    service: Service, client: Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("vard_http._api.v2.waiting_reads.CHECK_INTERVAL_SECONDS", 0)
+    service.v2_api.store.set(b"/1/k", b"v" * WRITE_SLICE_BYTES, now=1)
+    service.memory.reserve(Reservation(), service.memory.limit // 3, None)
+    client.send(request_bytes("GET", f"{KEY}?quorum=true"))
+    await until(lambda: service.memory._waiting)
+    client.connection.connection_lost(None)
+    await until(lambda: not service.memory._waiting)
+
+
+async def test_a_read_does_not_wait_for_the_requests_that_are_pipelined_behind_it(
+    service: Service, handler: ClientHandler
+) -> None:
+    memory = service.memory
+    memory.limit = 3 * MAX_READ_AHEAD_BYTES
+    client = Client(handler, ConnectionLimiter(memory=memory))
+    service.v2_api.store.set(b"/1/k", b"v" * (WRITE_SLICE_BYTES // 2), now=1)
+    behind = put(b"w" * MAX_READ_AHEAD_BYTES, "/v2/keys/other?noValueOnSuccess=true")
+    client.send(request_bytes("GET", f"{KEY}?quorum=true") + behind)
+    assert not memory.congested
+    responses = await client.responses("GET", "PUT")
+    assert [response.status for response in responses] == [200, 201]
+
+
+async def test_the_large_response_to_a_write_waits_only_while_memory_is_short(
+    service: Service, handler: ClientHandler
+) -> None:
+    memory = service.memory
+    store = service.v2_api.store
+    value = b"v" * (WRITE_SLICE_BYTES // 2)
+    for key in (b"/1/k", b"/1/a", b"/1/b"):
+        store.set(key, value, now=1)
+    reader, writer = Client(handler), Client(handler)
+    unread = Reservation()
+    memory.reserve(unread, memory.limit // 3, None)
+    reader.send(request_bytes("GET", f"{KEY}?quorum=true"))
+    writer.send(request_bytes("DELETE", "/v2/keys/a"))
+    assert value in (await writer.responses("DELETE"))[0].body
+    memory.reserve(unread, memory.limit - 1, None)
+    writer.send(request_bytes("DELETE", "/v2/keys/b"))
+    await until(lambda: not store.peek(b"/1/b"))
+    await service.replica.requests.read_barrier()
+    assert not writer.transport.written
+    memory.reserve(unread, memory.limit // 3, None)
+    assert value in (await writer.responses("DELETE"))[0].body
+    assert not reader.transport.written
 
 
 async def test_responses_do_not_depend_on_where_the_requests_are_split(

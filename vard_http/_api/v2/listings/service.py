@@ -19,6 +19,7 @@ from typing import Final
 
 from vard_http._api.v2.listings.queue import SHORT_SLICES, ListingQueue
 from vard_http._api.v2.listings.result import PART_BYTES, ListingKey, ListingResult, Reader, key_of
+from vard_http._api.v2.waiting_reads import WaitingReads
 from vard_http._listener.memory import CHECK_INTERVAL_SECONDS, MemoryBudget
 from vard_http._statemachine.v2 import Listing
 from vard_http._statemachine.v2.retained import RetainedMemory
@@ -41,8 +42,9 @@ _MAX_SHORT_KEYS: Final = 1024
 class ListingService:
     """Gives each listing a result, which it shares with others if the directory is unchanged."""
 
-    def __init__(self, memory: MemoryBudget) -> None:
+    def __init__(self, memory: MemoryBudget, waiting: WaitingReads) -> None:
         self._memory = memory
+        self._waiting = waiting
         self._queue = ListingQueue(RENDER_SLICE_SECONDS)
         self._cache: OrderedDict[ListingKey, tuple[ListingResult, float]] = OrderedDict()
         """Has each shared result with the time of its last request, oldest first."""
@@ -55,7 +57,6 @@ class ListingService:
         """
         self._being_read: dict[ListingResult, None] = {}
         self._retained = RetainedMemory(partial(memory.set_reclaimable, self._reclaim))
-        self._waiting: dict[Callable[[], None], Reader] = {}
         self._timer: asyncio.TimerHandle | None = None
 
     def serve(self, listing: Listing, reader: Reader, retry: Callable[[], None]) -> None:
@@ -75,7 +76,7 @@ class ListingService:
         if not result.is_short and self._memory.delays(reader.request.address):
             if not result.readers:
                 result.close()
-            self._wait(reader, retry)
+            self._waiting.add(reader.request, retry)
             return
         self._share(result)
         result.add_reader(reader, listing.now)
@@ -85,16 +86,6 @@ class ListingService:
         for result in list(self._cached_bytes):
             self._unshare(result)
         self._memory.release(self)
-
-    def _wait(self, reader: Reader, retry: Callable[[], None]) -> None:
-        def wake() -> None:
-            del self._waiting[wake]
-            if not reader.request.is_abandoned:
-                retry()
-
-        self._waiting[wake] = reader
-        self._memory.when_uncongested(wake)
-        self._start_timer()
 
     # The cache.
 
@@ -188,9 +179,5 @@ class ListingService:
             if requested_at <= expired_at:
                 self._unshare(result)
         self._reserve_cache()
-        for wake, reader in list(self._waiting.items()):
-            if reader.request.is_abandoned:
-                del self._waiting[wake]
-                self._memory.stop_waiting(wake)
-        if self._cache or self._waiting:
+        if self._cache:
             self._start_timer()

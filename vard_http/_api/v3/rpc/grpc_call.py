@@ -44,7 +44,7 @@ from vard_http._listener.http2 import Connection
 from vard_http._listener.http2_output import Stream
 from vard_http._listener.http2_stalls import Stalls
 from vard_http._listener.memory import CALL_OVERHEAD_BYTES, LARGE_CALL_BYTES, MemoryBudget
-from vard_http._protobuf.messages import RangeRequest, TxnRequest
+from vard_http._protobuf.messages import DeleteRangeRequest, PutRequest, RangeRequest, TxnRequest
 from vard_http._protobuf.protobuf import DecodeError, Message, TooManyFields, decode, encode
 from vard_http._statemachine.mvcc.errors import (
     CANCELED,
@@ -65,6 +65,9 @@ MAX_FIELDS: Final = 32_768
 
 LARGE_MESSAGE_BYTES: Final = 64 << 10
 """A larger message is sent only if the memory budget of all clients allows it."""
+
+_WRITES: Final = (PutRequest, DeleteRangeRequest, TxnRequest)
+"""These have been executed, so their response is not refused. A much larger one is streamed."""
 
 _ABANDONED_CODES: Final = (CANCELED, DEADLINE_EXCEEDED)
 
@@ -271,8 +274,10 @@ class GrpcCall(msgspec.Struct, eq=False):
         connection = self._connection
         route = self._route
         stream = self._stream
-        if size > LARGE_MESSAGE_BYTES and not connection.memory.can_reserve(
-            size, address=connection.address
+        if (
+            size > LARGE_MESSAGE_BYTES
+            and not connection.memory.can_reserve(size, address=connection.address)
+            and not isinstance(self.trace.request, _WRITES)
         ):
             self.end(TOO_MANY_REQUESTS.error())
             return

@@ -18,6 +18,7 @@ from vard_http._api.v3.rpc import large_response as streaming
 from vard_http._api.v3.rpc.grpc import GrpcLimits, GrpcServer
 from vard_http._api.v3.rpc.json_gateway import handle_request
 from vard_http._api.v3.rpc.large_response import LargeResponse
+from vard_http._api.v3.rpc.long_reads import SMALL_RESPONSE_BYTES
 from vard_http._listener.http2_connection import MAX_UNSENT_BYTES
 from vard_http._listener.limits import ConnectionLimiter
 from vard_http._listener.memory import DEFAULT_BUDGET_BYTES, MemoryBudget, Reservation
@@ -102,6 +103,22 @@ async def test_a_response_beyond_the_limit_of_grpc_fails_that_call_only(server, 
     small = client.open("KV/Range", pb.RangeRequest(key=b"00"))
     await read_until([client], lambda: client.statuses.get(large) and client.statuses.get(small))
     assert client.statuses == {large: b"%d" % errors.RESOURCE_EXHAUSTED, small: b"0"}
+
+
+async def test_an_executed_write_is_not_refused_for_its_response(member, server):
+    """The previous values are around the size from which on a response is streamed."""
+    memory = MemoryBudget()
+    client = H2Client(server, ConnectionLimiter(memory=memory))
+    client.h2.increment_flow_control_window(1 << 30)
+    for size in range(SMALL_RESPONSE_BYTES - 64, SMALL_RESPONSE_BYTES + 1, 4):
+        member.store.put(pb.PutRequest(key=b"k", value=bytes(size)))
+        member.store.changes = ()
+        full = Reservation()
+        memory.reserve(full, memory.limit - 10_000, None, server_bytes=memory.limit - 10_000)
+        stream = client.open("KV/Put", pb.PutRequest(key=b"k", prev_kv=True))
+        await read_until([client], partial(client.statuses.get, stream))
+        assert client.statuses[stream] == b"0"
+        memory.release(full)
 
 
 async def test_a_cancelled_response_no_longer_blocks_compaction(member, server):
