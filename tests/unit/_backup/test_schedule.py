@@ -51,7 +51,7 @@ def start(replica, tmp_path, tmp_path_factory):
     """Returns a function that creates the schedule as a member does when it starts."""
     data_dir = tmp_path_factory.mktemp("data")
 
-    def start(name="n1", keep=2):
+    def start(name="n1", keep=2, data_dir=data_dir):
         flags = [f"--name={name}", f"--backup-dir={tmp_path}", f"--backup-keep={keep}"]
         return ScheduledBackups(replica, load([*flags, f"--data-dir={data_dir}"], {}))
 
@@ -286,6 +286,26 @@ async def test_a_shortage_deletes_just_enough_of_the_oldest_backups(
     await backups.back_up_if_due()
     assert files(tmp_path) == list(sizes)[min(max(missing, 0), 4) :]
     assert replica.quota.old_backups.may_exist == (missing < 4)
+
+
+async def test_a_clone_that_lacks_space_deletes_only_backups_that_it_wrote(
+    start, replica, tmp_path, tmp_path_factory, monkeypatch
+):
+    data_dir = tmp_path_factory.mktemp("original")
+    original = start(keep=9, data_dir=data_dir)
+    for hours in range(3):
+        await back_up_at(hours, original, replica)
+    copy = tmp_path_factory.mktemp("clone")
+    shutil.copytree(data_dir, copy, dirs_exist_ok=True)
+    await back_up_at(3, original, replica)
+    originals = files(tmp_path)
+    clone = start(keep=9, data_dir=copy)
+    for hours in (4, 5):
+        await back_up_at(hours, clone, replica)
+    newest = files(tmp_path)[-1]
+    leave_free(replica, monkeypatch, lambda: 0)
+    await clone.back_up_if_due()
+    assert files(tmp_path) == [*originals, newest]
 
 
 async def test_the_files_of_a_rollback_are_the_members_own(start, replica, tmp_path):

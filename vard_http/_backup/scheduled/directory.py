@@ -121,12 +121,15 @@ class BackupDirectory:
         """Deletes the oldest backups until `size` bytes are freed. Raises OSError.
 
         It keeps the newest intact one, and the last by name, which differs after a clock's jump.
+        Beside a clone it also keeps those that both copies have listed: this may be the clone.
         """
         files = list(self._files())
         old = files[:-1]
         if size > 0 and old:
             newest = self.newest(now_ns)
             old = [file for file in old if file != newest] if newest else []
+        if self.foreign:
+            old = [file for file in old if file.time_ns > min(self.foreign).time_ns]
         count = 0
         while size > 0 and count < len(old):
             size -= old[count].size
