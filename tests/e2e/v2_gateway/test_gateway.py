@@ -43,6 +43,29 @@ def test_both_apis_have_the_same_keys(gateways: tuple[Server, list[Gateway]]) ->
     assert value_of(first, "app/config", quorum=True) == "v3"
 
 
+@pytest.mark.ci
+def test_a_watcher_learns_of_all_changes_of_one_v3_request(
+    gateways: tuple[Server, list[Gateway]],
+) -> None:
+    upstream, (first, _) = gateways
+    for name in ("a1", "a2", "b"):
+        written = write(first, f"several/{name}", "")
+    path = f"/v2/keys/several?wait=true&recursive=true&waitIndex={written + 1}"
+    watch = open_watch(first.port, path)
+    watch.wait_head()
+    with v3_client.Client(upstream.endpoint.client_url) as client:
+        client.delete(f"{PREFIX}/several/a", prefix=True)
+    assert not watch.wait_end().body
+    assert json.loads(get(first, path).body)["errorCode"] == 401
+    with (
+        Client(first.endpoint.client_url) as v2,
+        v2.watch("/several", recursive=True, after_index=written) as changes,
+    ):
+        assert [node.key for node in next(changes).node.nodes] == ["/several/b"]
+        write(first, "several/c", "")
+        assert next(changes).node.key == "/several/c"
+
+
 def test_no_update_is_lost_between_gateways(gateways: tuple[Server, list[Gateway]]) -> None:
     _, both = gateways
     start = write(both[0], "count", "0")

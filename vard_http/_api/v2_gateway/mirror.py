@@ -4,12 +4,14 @@ The tree depends only on the current keys and not on their history, so all gatew
 """
 
 from collections.abc import Iterable, Iterator, Sequence
+from itertools import takewhile
 from typing import Final, NamedTuple
 
 from vard_http._api.v2_gateway import layout
 from vard_http._api.v2_gateway.planning import PlannedWrite, PlanningStore
 from vard_http._statemachine.v2 import Directory, Event, Node, Store
 from vard_http._statemachine.v2.event import DELETE, EXPIRE, SET, UPDATE
+from vard_http._statemachine.v2.event_history import first_match, history_cleared
 from vard_http._statemachine.v2.snapshot import DecodedStoreSnapshot
 from vard_http._statemachine.v2.tree import (
     Tree,
@@ -22,6 +24,7 @@ from vard_http._statemachine.v2.tree import (
     split,
 )
 from vard_http._statemachine.v2.ttl import TTLIndex
+from vard_http._statemachine.v2.watch import Deliver, GapCallback, Watcher
 from vard_http.client.v3.messages import KeyValue
 
 _NO_RECORD: Final = layout.ActionRecord("", b"", False)
@@ -64,6 +67,8 @@ class TreeMirror(PlanningStore):
     def __init__(self, prefix: bytes) -> None:
         super().__init__(prefix)
         self._shadowing_files: set[bytes] = set()
+        self._unfinished_revision = 0
+        """`apply_revision` has begun this revision, and may add further events to it."""
 
     def load(self, content: MirrorContent) -> None:
         """Replaces the tree with `content`, and drops all watchers.
@@ -76,9 +81,53 @@ class TreeMirror(PlanningStore):
         self.adopt(store)
         self.directory_keys = content.directory_keys
         self._shadowing_files = content.shadowing_files
+        self._unfinished_revision = 0
         self.newest_name = content.newest_name
         # The first write has revision 2, so a mirror at revision 1 has missed nothing.
         self.history.start_index = store.index + 1 if store.index > 1 else 1
+
+    def watch(
+        self,
+        path: bytes,
+        *,
+        recursive: bool = False,
+        stream: bool = False,
+        since: int = 0,
+        deliver: Deliver,
+        on_gap: GapCallback = lambda: None,
+    ) -> Watcher:
+        """Works like Store's, but reports a gap in place of one of several events with one index.
+
+        A client continues from the next index, so it would miss the others. Error 401 makes it read
+        the keys again. A long poll that is open is ended, and gets that error when it is repeated.
+        Without `since`, the repeated poll would miss all events, so such a poll gets the first.
+        """
+        past = self.history.scan(path, recursive, since, self.index) if since else None
+        if past is not None and self._may_have_several_events(past.index, path, recursive):
+            raise history_cleared(past.index + 1, since, self.index)
+
+        def deliver_unless_several(events: Sequence[Event]) -> bool:
+            if self._may_have_several_events(events[0].index, path, recursive):
+                on_gap()
+                return False
+            return deliver(events)
+
+        return super().watch(
+            path,
+            recursive=recursive,
+            stream=stream,
+            since=since,
+            deliver=deliver_unless_several if since and not stream else deliver,
+            on_gap=on_gap,
+        )
+
+    def _may_have_several_events(self, revision: int, path: bytes, recursive: bool) -> bool:
+        """Returns False only if the history shows that a watch has at most one in `revision`."""
+        is_whole = self.history.start_index <= revision <= self.index
+        if not is_whole or revision == self._unfinished_revision:
+            return True
+        events = takewhile(lambda event: event.index == revision, self.history.since(revision))
+        return all(first_match(events, path, recursive) for _ in range(2))
 
     def has_content(self, content: MirrorContent) -> bool:
         """Returns whether `content` has the same keys, values, revisions and expiry times.
@@ -111,6 +160,7 @@ class TreeMirror(PlanningStore):
         """
         if len(changes) == 1 and (overwritten := self._try_overwrite(revision, changes[0], now)):
             return overwritten
+        self._unfinished_revision = revision
         event: Event | None = None
         record = _NO_RECORD
         for kv, deleted in changes:
@@ -147,6 +197,7 @@ class TreeMirror(PlanningStore):
         for path in emptied:
             self._prune_implicit_directories(split(path), revision)
         self.index = revision
+        self._unfinished_revision = 0
         self.stats.expire_count += event is not None and event.action == EXPIRE
         return event
 

@@ -83,16 +83,26 @@ class EventHistory:
         if `since` is older than the history.
         """
         if since < self.start_index:
-            cause = b"the requested history has been cleared [%d/%d]" % (self.start_index, since)
-            raise StoreError(EVENT_INDEX_CLEARED, cause, index)
-        below = path if path.endswith(b"/") else path + b"/"
-        for event in self.since(since):
-            if event.refresh:
-                continue
-            if (
-                event.path == path
-                or (recursive and event.path.startswith(below))
-                or (event.removes_directory and path.startswith(event.path + b"/"))
-            ):
-                return event
-        return None
+            raise history_cleared(self.start_index, since, index)
+        return first_match(self.since(since), path, recursive)
+
+
+def first_match(events: Iterator[Event], path: bytes, recursive: bool) -> Event | None:
+    """Consumes `events` up to the first that matches a watch of `path`, and returns that."""
+    below = path if path.endswith(b"/") else path + b"/"
+    for event in events:
+        if event.refresh:
+            continue
+        if (
+            event.path == path
+            or (recursive and event.path.startswith(below))
+            or (event.removes_directory and path.startswith(event.path + b"/"))
+        ):
+            return event
+    return None
+
+
+def history_cleared(start_index: int, since: int, index: int) -> StoreError:
+    """Returns error 401 for a watch from `since`, which can be served only from `start_index`."""
+    cause = b"the requested history has been cleared [%d/%d]" % (start_index, since)
+    return StoreError(EVENT_INDEX_CLEARED, cause, index)

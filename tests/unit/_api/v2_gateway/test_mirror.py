@@ -157,6 +157,8 @@ def test_a_command_has_the_same_effect_as_in_a_v2_store(written: list[Command]) 
         assert tree(gateway.mirror, created=False) == tree(model, created=False)
         assert gateway.passes_the_history_check()
     assert gateway.mirror.size == model.size
+    indexes = [event.index for event in gateway.mirror.history.since(0)]
+    assert len(set(indexes)) == len(indexes), "a v2 write would cost its watchers a gap"
     assert tree(Gateway(gateway.etcd).mirror) == tree(gateway.mirror)
 
 
@@ -228,6 +230,55 @@ def test_all_gateways_show_the_same_tree_after_any_v3_writes(
                 gateway.refill()
         assert shape(gateway.mirror) == shape(Gateway(etcd).mirror)
         assert gateway.passes_the_history_check()
+
+
+@pytest.mark.parametrize("is_open", [False, True])
+@pytest.mark.parametrize("pause", ["none", "between slices", "after each event"])
+@pytest.mark.parametrize(
+    ("path", "key"), [(b"/1", None), (b"/1/a", None), (b"/1/a/y", b"/1/a/y"), (b"/1/b", b"/1/b/x")]
+)
+def test_a_long_poll_gets_its_only_event_of_a_revision_or_else_a_gap(
+    is_open: bool, pause: str, path: bytes, key: bytes | None
+) -> None:
+    mirror = Gateway(etcd := FakeEtcd()).mirror
+    if pause != "after each event":
+        mirror.backlog.on_added = lambda: None
+    transaction = Transaction(PREFIX)
+    for each in (b"/a/x", b"/a/y", b"/b/x"):
+        transaction.put(each, b"v")
+    changes = etcd.run(transaction.message())
+    received: list[bytes] = []
+    gaps: list[None] = []
+
+    def poll() -> None:
+        mirror.watch(
+            path,
+            recursive=True,
+            since=etcd.revision,
+            deliver=lambda events: not received.extend(event.path for event in events),
+            on_gap=lambda: gaps.append(None),
+        )
+
+    if is_open:
+        poll()
+    if pause == "between slices":
+        mirror.apply_revision(etcd.revision, changes[:1], NOW)
+        mirror.index = etcd.revision - 1
+        mirror.backlog.deliver_all()
+        changes = changes[1:]
+    mirror.apply_revision(etcd.revision, changes, NOW)
+    mirror.backlog.deliver_all()
+
+    if key is None:
+        assert len(gaps) == is_open
+        with pytest.raises(StoreError) as raised:
+            poll()
+        assert (raised.value.code, received) == (401, [])
+    else:
+        assert not (gaps and pause == "none")
+        if gaps or not is_open:
+            poll()
+        assert received == [key]
 
 
 def test_a_directory_with_the_maximum_number_of_keys_can_be_deleted(
