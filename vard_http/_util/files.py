@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import BinaryIO, Final
 
 from vard_http._util import system
+from vard_http._util.at_exit import release_at_exit
 
 _SCRATCH_PREFIX: Final = ".vard-http."
 _SCRATCH_SUFFIX: Final = ".partial"
@@ -100,8 +101,10 @@ def scratch_directory(parent: Path | None) -> Iterator[Path]:
 
     It is for SQLite, whose files need names. Where none is needed, use `tempfile.TemporaryFile`.
     """
-    # A file holds the lock, because NFS does not show a directory's lock to other hosts.
-    with _scratch_file(parent or Path(tempfile.gettempdir())) as (_, path):
+    with contextlib.ExitStack() as resources:
+        release_at_exit(resources)  # A command whose cleanup hangs exits from within the block.
+        # A file holds the lock, because NFS does not show a directory's lock to other hosts.
+        _, path = resources.enter_context(_scratch_file(parent or Path(tempfile.gettempdir())))
         directory = _directory_of(path)
         directory.mkdir(0o700)
         yield directory

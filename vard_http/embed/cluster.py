@@ -15,13 +15,14 @@ from vard_http._gocompat.host_port import split_host_port
 from vard_http._replica import ServerReplica
 from vard_http._server.member import Member
 from vard_http._util import clocks
+from vard_http._util.at_exit import release_at_exit
 from vard_http._util.files import atomic_write, create_directory
 from vard_http.embed._forks import closed_in_children
 from vard_http.embed.addresses import DISCOVERY_SETTINGS, LOOPBACK
 from vard_http.embed.keywords import format_settings
 from vard_http.embed.link_matrix import LinkMatrix
 from vard_http.embed.links import LinkProxy
-from vard_http.embed.resources import release_at_exit, temporary_directory
+from vard_http.embed.resources import temporary_directory
 from vard_http.embed.run import Run
 from vard_http.embed.server import Server
 from vard_http.embed.settings import Settings

@@ -1,24 +1,9 @@
-"""Makes sure that the resources of a server or a cluster are released."""
+"""Creates the temporary directory of a server or a cluster."""
 
-import atexit
-import os
 import shutil
 import tempfile
 from contextlib import ExitStack
 from pathlib import Path
-
-
-def release_at_exit(resources: ExitStack) -> None:
-    """Closes `resources` when the program exits, unless they have been closed before."""
-    owner = os.getpid()
-
-    def release() -> None:
-        # A forked child inherits this handler, but must not delete its parent's data.
-        if os.getpid() == owner:
-            resources.close()
-
-    atexit.register(release)
-    resources.callback(atexit.unregister, release)
 
 
 def temporary_directory(resources: ExitStack) -> Path:

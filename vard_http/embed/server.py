@@ -14,9 +14,10 @@ from vard_http._config import Config
 from vard_http._config.urls import address_of
 from vard_http._gocompat.host_port import split_host_port
 from vard_http._server.member import Member
+from vard_http._util.at_exit import release_at_exit
 from vard_http.embed.addresses import local_url, with_addresses
 from vard_http.embed.keywords import format_settings, make_config
-from vard_http.embed.resources import release_at_exit, temporary_directory
+from vard_http.embed.resources import temporary_directory
 from vard_http.embed.run import Run
 from vard_http.embed.settings import Settings
 from vard_http.embed.threads import LoopThread, call_in_thread

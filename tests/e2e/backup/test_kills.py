@@ -18,6 +18,17 @@ owner, _, name = sys.argv.pop(1).rpartition(".")
 setattr(pkgutil.resolve_name(owner), name, lambda *_, **__: os.kill(os.getpid(), signal.SIGKILL))
 runpy.run_module("vard_http", run_name="__main__")
 """
+HANGS_AFTER_SIGTERM = """
+import runpy, signal
+from vard_http._storage.storage import Storage
+def close(_):
+    try:
+        signal.raise_signal(signal.SIGTERM)
+    finally:
+        signal.raise_signal(signal.SIGALRM)  # The time for the cleanup is over.
+Storage.close = close
+runpy.run_module("vard_http", run_name="__main__")
+"""
 CLEANUP = "shutil.rmtree"
 PUBLICATION = "pathlib.Path.replace"
 
@@ -60,6 +71,16 @@ def test_the_next_run_removes_what_a_killed_one_has_left(command, killed_at, run
     run(command, killed_at)
     assert list(tmp_path.rglob("*.partial"))
     run(command)
+    assert not list(tmp_path.rglob("*.partial"))
+
+
+@pytest.mark.usefixtures("run")
+@pytest.mark.parametrize("command", ["inspect", "restore --data-dir new"])
+def test_a_terminated_command_leaves_no_database_even_if_its_cleanup_hangs(command, tmp_path):
+    words = [*command.split(), "--identity", "key", "saved.age"]
+    environment = os.environ | {"TMPDIR": str(tmp_path / "tmp")}
+    program = [sys.executable, "-c", HANGS_AFTER_SIGTERM, *words]
+    assert subprocess.run(program, cwd=tmp_path, env=environment).returncode == 128 + signal.SIGTERM
     assert not list(tmp_path.rglob("*.partial"))
 
 
