@@ -144,8 +144,9 @@ def test_a_dropped_change_from_a_slow_clock_may_be_as_late_as_its_doubt_says(
     assert 15 * HOUR <= history.complete_after() < 100 * HOUR
 
 
-def test_unpacking_pauses_between_batches(
-    opened: Database, monkeypatch: pytest.MonkeyPatch
+@pytest.mark.parametrize(("batch_seconds", "pause_seconds"), [(0.002, 0.06), (0.02, 0.6), (5, 1)])
+def test_unpacking_pauses_for_longer_after_a_slower_batch(
+    opened: Database, monkeypatch: pytest.MonkeyPatch, batch_seconds, pause_seconds
 ) -> None:
     now = 0.0
     monkeypatch.setattr(clocks, "monotonic", lambda: now)
@@ -153,11 +154,20 @@ def test_unpacking_pauses_between_batches(
     write(history, opened, change(2))
     write(history, opened, change(3))
     now += 2
+
+    def insert_slowly(*arguments):
+        nonlocal now
+        now += batch_seconds
+        insert_rows(*arguments)
+
+    insert_rows = tables.insert_rows
+    monkeypatch.setattr(tables, "insert_rows", insert_slowly)
     with opened.transaction() as connection:
         history.tables.unpack(connection)
-    immediately = history.tables.should_unpack
-    now += 0.1
-    assert (immediately, history.tables.should_unpack) == (False, True)
+    now += 0.9 * pause_seconds
+    assert not history.tables.should_unpack
+    now += 0.2 * pause_seconds
+    assert history.tables.should_unpack
 
 
 def test_sqlite_utils_shows_keys_and_values_as_text(

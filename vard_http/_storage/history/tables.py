@@ -49,8 +49,8 @@ _ROW_SIZE_SQL: Final = (
 IDLE_SECONDS: Final = 1.0
 """Unpacking starts when no batch has been written for this long."""
 
-_UNPACK_PAUSE_FRACTION: Final = 0.09
-"""Unpacking a batch takes about 3 ms. It then pauses this fraction of IDLE_SECONDS for reads."""
+_UNPACK_PAUSE_FACTOR: Final = 30
+"""Unpacking competes with reads, so it pauses this many times as long as its last batch took."""
 
 _CRC_SEED_MASK: Final = 0xFFFFFFFF
 
@@ -327,14 +327,17 @@ class HistoryTables:
 
     def unpack(self, connection: sqlite3.Connection) -> None:
         """Converts the oldest packed batch into rows of the table `history`."""
+        started = clocks.monotonic()
         last = connection.execute("SELECT min(last) FROM history_packed").fetchone()[0]
         changes = self._read_packed((last, last))
         self._delete(connection, (last, last))
-        # Backdate the last write, so that `should_unpack` is true again after a short pause.
-        self._last_write_time = clocks.monotonic() - IDLE_SECONDS * (1 - _UNPACK_PAUSE_FRACTION)
         _write_rows(connection, last - len(changes) + 1, changes)
         size = sum(len(change.before or b"") + ROW_OVERHEAD_BYTES for change in changes)
         self._database.count_written(size)
+        # Backdate the last write, so that `should_unpack` is true again after the pause.
+        now = clocks.monotonic()
+        pause = min(IDLE_SECONDS, _UNPACK_PAUSE_FACTOR * (now - started))
+        self._last_write_time = now + pause - IDLE_SECONDS
 
 
 def _before(packed: Sequence[Change], span: Span) -> Span:
