@@ -105,7 +105,7 @@ def rfc3339(nanoseconds: int) -> bytes:
     seconds, fraction = divmod(nanoseconds, NANOSECONDS_PER_SECOND)
     if not fraction:
         return b"%bZ" % _date_time(seconds)
-    return b"%b%bZ" % (_date_time(seconds), (b".%09d" % fraction).rstrip(b"0"))
+    return (b"%b.%09d" % (_date_time(seconds), fraction)).rstrip(b"0") + b"Z"
 
 
 @lru_cache(maxsize=1024)

@@ -127,6 +127,6 @@ def render_directory_end(node: Node) -> bytes:
 
 def render_expiry(expires: int, now: int) -> bytes:
     """Renders the field `expiration` and, unless it is 0, the field `ttl`."""
-    seconds = remaining_seconds(expires, now)
-    ttl = b',"ttl":%d' % seconds if seconds else b""
-    return b',"expiration":"%b"%b' % (rfc3339(expires), ttl)
+    if seconds := remaining_seconds(expires, now):
+        return b',"expiration":"%b","ttl":%d' % (rfc3339(expires), seconds)
+    return b',"expiration":"%b"' % rfc3339(expires)
