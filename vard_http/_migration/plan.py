@@ -16,9 +16,6 @@ Mode = Literal["create", "overwrite", "replace"]
 TTL_TOLERANCE_SECONDS: Final = 3
 """TTLs this close count as equal, because the two trees were read at different times."""
 
-MAY_BE_HELD: Final = "expires, and differs from the file: a client may hold it as a lock"
-"""The reason of a conflict in every mode. The lock's holder need not notice a change."""
-
 
 class Step(msgspec.Struct, frozen=True):
     """Creates or changes the node at `path` so that it equals `entry`, or removes it.
@@ -68,8 +65,7 @@ def make_plan(wanted: Tree, found: Tree, mode: Mode, copied: CopyState | None = 
     """Returns the plan that makes `found`, the subtree in the cluster, contain `wanted`.
 
     The mode `create` only adds nodes, `overwrite` also changes values and TTLs, and `replace` also
-    removes the nodes that are not in `wanted`. Any node with a TTL may be a lock. So none is
-    removed, and none gets the value of another node with a TTL, which may name an earlier holder.
+    removes the nodes that are not in `wanted`.
 
     `copied` is a frozen parameter, which no command passes. With it, in every mode, a copied node
     that no other client has touched is changed or removed to follow the source. A copied node that
@@ -115,8 +111,6 @@ def make_plan(wanted: Tree, found: Tree, mode: Mode, copied: CopyState | None = 
             unchanged.append(path)
         elif mode == "create" and not is_ours(path):
             conflicts.append(PathConflict(path, _describe_difference(entry, existing)))
-        elif entry.ttl and existing.ttl and entry.value != existing.value and not is_ours(path):
-            conflicts.append(PathConflict(path, MAY_BE_HELD))
         else:
             changes.append(Step("change", path, entry, existing))
     for path in wanted_parents - wanted.keys():
@@ -125,11 +119,7 @@ def make_plan(wanted: Tree, found: Tree, mode: Mode, copied: CopyState | None = 
 
     # A node of the wrong kind must be removed first. If it or a descendant is protected, that is a
     # conflict, and nothing can be created at or below its path.
-    protected = {path for path in found if not is_ours(path)}
-    if mode == "replace":
-        staying = (wanted.keys() | wanted_parents) - wrong_kind
-        held = {path for path in protected - staying if found[path].ttl is not None}
-        protected = {path for path in protected if _is_under(path, held)}
+    protected = set() if mode == "replace" else {path for path in found if not is_ours(path)}
     protected |= _ancestors(protected)
     blocked = wrong_kind & protected
     for path in sorted(blocked):

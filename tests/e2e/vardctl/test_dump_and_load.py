@@ -191,26 +191,6 @@ def test_only_replace_mode_removes_extra_nodes(
     }
 
 
-def test_a_load_takes_no_lock_from_its_holder(server: Server, client: Client) -> None:
-    client.set("/leader", "first", ttl=600)
-    dumped = run(server, "dump", "--v2").out.encode()
-    client.set("/leader", "second", ttl=600)
-    client.set("/_extra", "x")
-
-    with client.lock("job", ttl=600) as lock:
-        for mode in ("overwrite", "replace"):
-            refused = run(server, "load", "--mode", mode, stdin=dumped)
-            assert (refused.status, client.get("/leader").node.value) == (4, "second")
-            assert refused.err.endswith("or remove it\n")
-        client.delete("/leader")
-        loaded = run(server, "load", "--mode", "replace", stdin=dumped)
-
-        assert loaded.status == 0
-        assert "Nodes with a TTL or a lease are not removed" in loaded.err
-        left = {b"/leader", b"/_locks", b"/_locks/job", lock.key.encode()}
-        assert set(_stored_tree(client, b"/")) == left
-
-
 def test_replace_keeps_hidden_nodes_if_the_dump_is_inexact(server: Server, client: Client) -> None:
     client.set("/app/a", "1")
     client.set("/app/d/_hidden", "secret")

@@ -113,21 +113,14 @@ def _holds(content: Tree, wanted: Tree) -> bool:
 @pytest.mark.ci
 @settings(deadline=None, max_examples=100)
 @given(wanted=_TREES, there=_TREES, data=st.data())
-def test_replace_leaves_the_wanted_tree_and_the_nodes_that_may_be_locks(
+def test_replace_leaves_exactly_the_wanted_tree(
     wanted: Tree, there: Tree, data: st.DataObject
 ) -> None:
-    before, after, executed = _execute(wanted, there, "replace", data)
+    _, after, executed = _execute(wanted, there, "replace", data)
 
-    expiring = {path for path, entry in before.items() if entry.ttl}
-    if not executed:
-        assert expiring
-        return
-    unwanted = expiring - _with_parents(wanted)
-    held = {path: before[path] for path in before if unwanted & {path, *parents(path)}}
+    assert executed
     assert _holds(after, wanted)
-    assert after.keys() == _with_parents(wanted | held)
-    assert held.items() <= after.items()
-    assert all(after[path].value == before[path].value for path in expiring if after[path].ttl)
+    assert after.keys() == _with_parents(wanted)
 
 
 @pytest.mark.ci

@@ -106,23 +106,6 @@ def test_the_modes_decide_about_existing_keys(vardctl, client):
     assert list(contents(client)) == [b"app/a", b"apple"]
 
 
-@pytest.mark.ci
-def test_a_load_takes_no_lock_from_its_holder(vardctl, client):
-    first, second = client.grant(600), client.grant(600)
-    client.put("leader", "", lease=first)
-    dumped = vardctl("dump --v3").out.encode()
-    client.put("leader", "", lease=second)
-    client.put("extra", "x")
-
-    with client.lock("job", ttl=600) as lock:
-        for mode in ("overwrite", "replace"):
-            assert vardctl(f"load --mode {mode}", stdin=dumped).status == 4
-            assert client.get("leader").lease == second
-        client.delete("leader")
-        assert vardctl("load --mode replace", stdin=dumped).status == 0
-        assert set(contents(client)) == {b"leader", lock.key.encode()}
-
-
 def test_a_v2_dump_loads_into_v3_with_leases_for_its_ttls(vardctl, client):
     nodes = [
         {"key": "/d", "dir": True, "ttl": 600},

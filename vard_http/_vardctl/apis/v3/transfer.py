@@ -3,7 +3,7 @@
 from collections.abc import Iterable, Mapping, Sequence
 from itertools import chain, islice
 
-from vard_http._migration.plan import MAY_BE_HELD, Mode, PathConflict, Plan, Step
+from vard_http._migration.plan import Mode, PathConflict, Plan, Step
 from vard_http._util.formatting import pluralize, printable_path
 from vard_http._vardctl.api import needs_api
 from vard_http._vardctl.apis.dump_format import DumpFile, FileFormat, current_time
@@ -126,8 +126,7 @@ def _relocate(document: V3Document, root: bytes) -> dict[bytes, DumpedKey]:
 def make_plan(wanted: Mapping[bytes, DumpedKey], found: Iterable[v3.KeyValue], mode: Mode) -> Plan:
     """Returns the steps that make `found`, the subtree in the cluster, contain `wanted`.
 
-    A step's `existing.modified` is the mod revision on which the step is conditional. Any key with
-    a lease may be a lock, so none is removed, or replaced by another key with a lease.
+    A step's `existing.modified` is the mod revision on which the step is conditional.
     """
     missing = dict(wanted)
     changes = []
@@ -139,7 +138,7 @@ def make_plan(wanted: Mapping[bytes, DumpedKey], found: Iterable[v3.KeyValue], m
         entry = missing.pop(kv.key, None)
         existing = TreeEntry(b"", modified=kv.revision)  # the old value is not needed any more
         if entry is None:
-            if mode == "replace" and not kv.lease:
+            if mode == "replace":
                 removals.append(Step("remove", kv.key, existing, existing))
             else:
                 extra += 1
@@ -147,8 +146,6 @@ def make_plan(wanted: Mapping[bytes, DumpedKey], found: Iterable[v3.KeyValue], m
             unchanged.append(kv.key)
         elif mode == "create":
             conflicts.append(PathConflict(kv.key, difference))
-        elif kv.lease and entry.lease is not None:
-            conflicts.append(PathConflict(kv.key, MAY_BE_HELD))
         else:
             changes.append(Step("change", kv.key, TreeEntry(entry.value), existing))
     creations = [Step("create", key, TreeEntry(entry.value)) for key, entry in missing.items()]

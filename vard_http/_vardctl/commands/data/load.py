@@ -11,7 +11,7 @@ import click
 
 from vard_http._command_line.json_output import write_json
 from vard_http._migration.execution import StepResult
-from vard_http._migration.plan import MAY_BE_HELD, Mode, Plan, Step
+from vard_http._migration.plan import Mode, Plan, Step
 from vard_http._util.formatting import pluralize, printable_path
 from vard_http._vardctl.api import api_flags
 from vard_http._vardctl.apis.dump_format import (
@@ -38,9 +38,8 @@ from vard_http._vardctl.output.progress import progress_bar
 from vard_http._vardctl.session import Session, pass_session
 
 _CONFLICT_ADVICE: Final = {
-    "create": "--mode overwrite changes values and TTLs",
-    "overwrite": "--mode replace removes conflicting nodes",
-    "replace": "a node that expires is left to its client: wait until it is gone, or remove it",
+    "create": "; --mode overwrite changes values and TTLs",
+    "overwrite": "; --mode replace removes conflicting nodes",
 }
 
 
@@ -58,8 +57,7 @@ _CONFLICT_ADVICE: Final = {
     default="create",
     show_default=True,
     help="create: change no existing node, and write nothing if one differs. overwrite: also change"
-    " values and TTLs. replace: also remove nodes that are not in the file, unless they have a"
-    " TTL or a lease, as a lock does.",
+    " values and TTLs. replace: also remove nodes that are not in the file.",
 )
 @click.option(
     "--format",
@@ -115,15 +113,12 @@ def load(
     _print_plan(plan, dry_run=dry_run)
     if session.options.json:
         write_json({"plan": list(_plan_records(plan))})
-    if mode == "replace" and plan.extra:
-        echo_error("Nodes with a TTL or a lease are not removed, because they may be held as locks")
     for warning in planned.warnings:
         echo_error(warning)
     if plan.conflicts:
         conflicts = pluralize(len(plan.conflicts), "conflict", "conflicts")
-        may_be_held = any(conflict.reason == MAY_BE_HELD for conflict in plan.conflicts)
-        advice = _CONFLICT_ADVICE["replace" if may_be_held else mode]
-        raise command_error(ExitCode.SERVER_ERROR, f"{conflicts}, nothing written; {advice}")
+        advice = _CONFLICT_ADVICE.get(mode, "")
+        raise command_error(ExitCode.SERVER_ERROR, f"{conflicts}, nothing written{advice}")
     if not dry_run and any(plan.phases):
         _execute_plan(planned)
 
