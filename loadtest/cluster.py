@@ -1,6 +1,5 @@
 """Runs local clusters of etcd or vard_http, with the same flags for both."""
 
-import ctypes
 import itertools
 import json
 import os
@@ -19,6 +18,7 @@ from typing import Self
 
 from loadtest import procfs, slow_sync
 from loadtest.client import RequestFailed, request, request_ok
+from loadtest.processes import member_settings, spawn_member
 from loadtest.servers import Server
 
 V2_FLAGS = ("--enable-v2",)
@@ -35,8 +35,6 @@ _IDLE_TIMEOUT_SECONDS = 4.0
 # Below Linux's ephemeral range, and apart from the ports of the tests' harness.
 _PORTS = range(11_000, 20_000)
 _PORT_CANDIDATES = itertools.cycle(random.sample(_PORTS, len(_PORTS)))
-_PR_SET_PDEATHSIG = 1
-_LIBC = ctypes.CDLL(None, use_errno=True)
 
 
 class StartFailed(RuntimeError):
@@ -78,25 +76,14 @@ class Member:
 
     def start(self, server: Server, cluster_flags: Sequence[str]) -> None:
         """Starts the process without waiting for it to be healthy."""
-        own_flags = [
-            f"--name={self.name}",
-            f"--data-dir={self.data}",
-            f"--listen-client-urls={self.url}",
-            f"--advertise-client-urls={self.url}",
-            f"--listen-peer-urls={self._listen_peer_url}",
-            f"--initial-advertise-peer-urls={self.peer_url}",
-        ]
-        with self._log.open("ab") as log:
-            self._process = subprocess.Popen(
-                [*self._wrapper, *server.command, *own_flags, *cluster_flags],
-                stdin=subprocess.DEVNULL,
-                stdout=log,
-                stderr=subprocess.STDOUT,
-                cwd=self.data.parent,
-                env={**clean_environment(), **server.environment},
-                start_new_session=True,
-                preexec_fn=die_with(os.getpid()),
-            )
+        own = member_settings(self.name, self.data, self.url, self._listen_peer_url, self.peer_url)
+        own_flags = [f"--{name}={value}" for name, value in own.items()]
+        self._process = spawn_member(
+            [*self._wrapper, *server.command, *own_flags, *cluster_flags],
+            self._log,
+            cwd=self.data.parent,
+            environment={**clean_environment(), **server.environment},
+        )
 
     def kill(self, signal_number: int = signal.SIGKILL) -> None:
         """Sends a signal to the process group, without waiting."""
@@ -305,14 +292,3 @@ def free_port() -> int:
                 continue
             return port
     raise RuntimeError(f"no free port among 200 of {_PORTS}")
-
-
-def die_with(parent: int) -> Callable[[], None]:
-    """Returns a preexec function that makes the kernel kill the child when `parent` exits."""
-
-    def in_child() -> None:
-        _LIBC.prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
-        if os.getppid() != parent:
-            os._exit(1)
-
-    return in_child

@@ -8,7 +8,8 @@ from tempfile import TemporaryFile
 from typing import NamedTuple
 
 from loadtest import procfs
-from loadtest.cluster import clean_environment, die_with
+from loadtest.cluster import clean_environment
+from loadtest.processes import die_with
 from loadtest.servers import Server
 
 _POLL_SECONDS = 0.01

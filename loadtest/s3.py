@@ -15,7 +15,8 @@ import botocore.config
 import botocore.exceptions
 import botocore.session
 
-from loadtest.cluster import StartFailed, die_with, free_port
+from loadtest.cluster import StartFailed, free_port
+from loadtest.processes import die_with
 
 BUCKET = "backups"
 ACCESS_KEY = "loopback-access-key"

@@ -16,8 +16,9 @@ from pathlib import Path
 import msgspec
 
 from loadtest.case import Bench, Group, Row, Turns
-from loadtest.cluster import V2_FLAGS, Cluster, clean_environment, die_with
+from loadtest.cluster import V2_FLAGS, Cluster, clean_environment
 from loadtest.locust_bench.recording import Recording
+from loadtest.processes import die_with
 from loadtest.results import Measurement
 from loadtest.servers import ROOT
 

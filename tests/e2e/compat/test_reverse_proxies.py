@@ -1,7 +1,6 @@
 """Tests that run etcdctl and curl through HAProxy and nginx, configured as the manual shows."""
 
 import contextlib
-import functools
 import json
 import os
 import re
@@ -13,10 +12,10 @@ from typing import NamedTuple
 
 import pytest
 
+from loadtest.processes import die_with
 from tests.harness.clients.curl import curl, needs_curl, streaming_curl
 from tests.harness.clients.v3 import get, put
 from tests.harness.paths import DOCS
-from tests.harness.servers.children import die_with_parent
 from tests.harness.servers.cluster import Cluster
 from tests.harness.servers.ports import lease_port
 from tests.harness.servers.secure import Authority, secure_server
@@ -111,7 +110,7 @@ def proxy(request, member, authority, tmp_path_factory):
 
 @contextlib.contextmanager
 def running(command):
-    setup = functools.partial(die_with_parent, os.getpid(), {})
+    setup = die_with(os.getpid())
     with subprocess.Popen(command, stdout=subprocess.PIPE, preexec_fn=setup) as process:
         try:
             yield process

@@ -39,7 +39,7 @@ class Sampler:
             name = server.name
             values[f"{name} disk"] = directory_bytes(server.folder / "data")
             values[f"{name} memory"] = values[f"{name} files"] = 0
-            with contextlib.suppress(OSError, StopIteration):  # The process has ended.
+            with contextlib.suppress(OSError, KeyError):  # The process has ended.
                 values[f"{name} memory"] = memory_bytes(server)
                 values[f"{name} files"] = _open_files(server.pid, server.client_port)
         folders = [site.backups, *(standby.folder / "backups" for standby in site.standbys)]

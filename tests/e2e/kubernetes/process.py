@@ -1,15 +1,14 @@
 """Runs and awaits the processes that all scenarios need."""
 
 import contextlib
-import functools
 import os
 import subprocess
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 
+from loadtest.processes import die_with
 from tests.e2e.kubernetes.loopback import non_loopback_addresses
-from tests.harness.servers.children import die_with_parent
 
 HOST = "127.0.0.1"
 
@@ -55,7 +54,7 @@ class Process:
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,
-                preexec_fn=functools.partial(die_with_parent, os.getpid(), {}),
+                preexec_fn=die_with(os.getpid()),
             )
 
     def check(self) -> None:

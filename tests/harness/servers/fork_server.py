@@ -25,8 +25,8 @@ from multiprocessing.connection import Connection, Pipe
 
 import coverage
 
+from loadtest.processes import die_with
 from tests.harness.paths import ROOT
-from tests.harness.servers.children import die_with_parent
 from tests.harness.thread_switches import apply_switch_interval
 from vard_http._vardctl.commands.coordination.pidfd import pidfd_open
 
@@ -148,7 +148,7 @@ def _serve(connection):
                 if pid == 0:
                     connection.close()
                     _set_up_child(environment, log_path)
-                    die_with_parent(server_pid, limits)
+                    die_with(server_pid, limits)()
                     return arguments
                 connection.send(pid)
             case ("poll", pid):

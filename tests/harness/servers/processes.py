@@ -10,15 +10,15 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from pathlib import Path
 from types import TracebackType
 from typing import Literal
 
+from loadtest.processes import Limits, member_settings, spawn_member
 from tests.harness.clients.wire import Connection
 from tests.harness.paths import ROOT
 from tests.harness.servers import fork_server
-from tests.harness.servers.children import die_with_parent
 from tests.harness.servers.fork_server import ForkedProcess
 from tests.harness.servers.ports import PortLease, lease_fixed_port, lease_port
 from tests.harness.servers.readiness import is_ready
@@ -107,7 +107,7 @@ class Server:
         self.endpoint = endpoint or Endpoint()
         self.members = members
         self.extra_flags = tuple(extra_flags)
-        self.limits: Mapping[int, tuple[int, int]] = {}
+        self.limits: Limits = {}
         self.module = "vard_http"
         self.source: Path | None = None
         self.directory = Path(tempfile.mkdtemp(prefix=f"vard-http-test-{kind}-"))
@@ -160,13 +160,10 @@ class Server:
             # -P keeps the working directory, which has this version, off the module path.
             program = ["env", f"PYTHONPATH={self.source}", sys.executable, "-P", "-m", self.module]
         endpoint = self.endpoint
+        data_dir = self.directory / "data"
+        peer_url = endpoint.peer_url
         flags = {
-            "name": endpoint.name,
-            "data-dir": str(self.directory / "data"),
-            "listen-client-urls": endpoint.client_url,
-            "advertise-client-urls": endpoint.client_url,
-            "listen-peer-urls": endpoint.peer_url,
-            "initial-advertise-peer-urls": endpoint.peer_url,
+            **member_settings(endpoint.name, data_dir, endpoint.client_url, peer_url, peer_url),
             "initial-cluster": self._initial_cluster,
             "initial-cluster-token": TOKEN,
             "initial-cluster-state": self._initial_cluster_state,
@@ -187,16 +184,7 @@ class Server:
         if command[:program_length] == fork_server.COMMAND:
             self._process = ForkedProcess(command[program_length:], log_path, self.limits)
         else:
-            with log_path.open("ab") as log:
-                self._process = subprocess.Popen(
-                    command,
-                    stdin=subprocess.DEVNULL,
-                    stdout=log,
-                    stderr=subprocess.STDOUT,
-                    cwd=ROOT,
-                    start_new_session=True,
-                    preexec_fn=functools.partial(die_with_parent, os.getpid(), self.limits),
-                )
+            self._process = spawn_member(command, log_path, cwd=ROOT, limits=self.limits)
         _LIVE.add(self)
 
     def start(self, timeout: float = TIMEOUT_SECONDS) -> None:
