@@ -55,9 +55,10 @@ def assert_imported_as(downloaded, data_dir, *flags):
 def assert_exact_import(etcd, *flags):
     """Imports the files as a kill would leave them now, and returns etcd's `download`."""
     killed = etcd.directory / "killed"
+    if etcd.alive:
+        etcd.pause()  # It writes snapshots and prepares files of its log in the background.
     shutil.copytree(etcd.directory / "data", killed)
-    if not etcd.alive:
-        etcd.spawn()
+    etcd.resume() if etcd.alive else etcd.spawn()
     downloaded = download(etcd)
     with open_directory(EtcdFiles(killed)) as directory:
         is_unknown = "do not show whether etcd has accepted" in directory.doubt
