@@ -36,6 +36,7 @@ def test_a_run_measures_the_users_of_one_api(tmp_path, row, names):
 
     assert (result.row, result.errors, result.first_error) == (row, 0, "")
     assert min(result.value, result.p50_ms) > 0
+    assert not row.endswith("-rate") or result.client_busy_percent > 0
     [report] = tmp_path.glob("vard_http-*.html")
     reported = set(re.findall(r'"name": "([^"]+)"', report.read_text())) - {"Aggregated"}
     assert names <= reported

@@ -155,6 +155,7 @@ def find_again(visit, view):
     _show_moment(visit, str(then))
     view.submit("Restore everything")
     expect(view.root.locator(".directory").get_by_role("link", name="value")).to_be_visible()
+    expect(view.root.locator(".directory tbody tr")).to_have_count(2)
     assert visit.other.read(view.api, visit.top) == visit.model[view.api]
 
 

@@ -361,6 +361,7 @@ async def test_long_polls_take_what_is_counted_and_leave_nothing(kind, aiohttp_c
         taken, _ = tracemalloc.get_traced_memory()
         # The limit on watches counts what each takes, and the buffers' budget what aiohttp adds.
         assert taken <= count * _WATCH_BYTES + api.member.memory.used_bytes
+        assert kind == EXTENDED or api.member.memory.used_bytes <= count * (8 << 10)
 
         tasks = weakref.WeakSet(asyncio.all_tasks() - tasks_before)
         assert len(tasks) >= count

@@ -130,7 +130,7 @@ def test_a_stream_continues_until_it_is_cancelled() -> None:
     assert watcher.hub is None
 
 
-def test_all_watchers_share_one_event_and_its_rendered_body() -> None:
+def test_all_watchers_share_one_event() -> None:
     store = Store()
     collectors = [watch(store, b"/1/k")[0] for _ in range(3)]
     event = store.set(b"/1/k", b"v", now=NOW)
