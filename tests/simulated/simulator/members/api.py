@@ -17,11 +17,12 @@ from vard_http._protobuf.protobuf import decode, encode
 
 TIMEOUT_SECONDS = 10
 PASSWORD = "secret"
+V2_ROOT_TOKEN = "Basic cm9vdDpzZWNyZXQ="  # root:secret
 
 _SMALL_WINDOW = ChannelSettings(window_bytes=2000)
 """A stream whose client pauses then meets backpressure after a few responses."""
 
-_ROOT = ("Authorization", "Basic cm9vdDpzZWNyZXQ=")  # root:secret
+_ROOT = ("Authorization", V2_ROOT_TOKEN)
 _NEEDS_LOGIN = ("user name is empty", "invalid auth token", "revision of auth store is old")
 _MAY_HAVE_AN_EFFECT = ("context deadline", "too many requests", "for learner", "not capable")
 

@@ -187,9 +187,6 @@ class Choices:
         self._choose_events(rng, named, focus)
         self.is_disturbed = bool(self.faults or {*self.actions} & _DISTURBANCES)
         """If not, whatever an action waits for happens at once."""
-        if v2_accounts in self.workloads:
-            # The model of v3 knows only v3's users, and not the root that v2's would lend it.
-            self.flags["unauthenticated-api"] = "v3"
         if self.always_checkpoints:
             self.flags["experimental-enable-lease-checkpoint"] = "true"
         if self.retained_revisions:

@@ -49,6 +49,8 @@ REQUIRED = {
     "snapshot installed",
     "snapshot taken",
     "standby promoted",
+    "v3 admits v2's root",
+    "v3 needs v2's root",
     "vard request completed",
     "vard request repeated",
     "watched event",

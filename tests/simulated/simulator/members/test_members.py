@@ -15,15 +15,18 @@ from tests.simulated.simulator.members.nemesis import FAULTS
 from tests.simulated.simulator.members.run import NAME
 from tests.simulated.simulator.run import SimulationFailed, play
 from vard_http._replica.requests.waiting import WaitingRequests
+from vard_http._statemachine.protection import Protection
 
 STEPS = 1000
 SHORT_STEPS = 200
 ALL_FAULTS = "members:size=3,fault_ms=50," + ",".join(fault.__name__ for fault in FAULTS)
 REJOINS = "members:size=3,auto_rejoin=1,action_ms=500,request_ms=100,wipe_disk,v3_keys"
 UPGRADES = "members:size=3,mixed_releases=1,action_ms=500,request_ms=100,v3_keys"
+V2_AUTH = "members:size=1,request_ms=60,burst=4,v2_accounts,v3_keys,v3_watches"
 NARROW_PROFILES = (
     "members:size=3,auto_rejoin=0,action_ms=500,request_ms=200,remove_member",
     rare_states.ALTERED_EVENTS,
+    V2_AUTH,
     "members:size=1,backup_minutes=60,continuous=0,drill_ms=700,request_ms=200,v3_keys",
     "members:size=1,old_kinds=1,keys=20,request_ms=100,burst=4,v3_keys",
     "members:size=3,fault_ms=200,request_ms=100,v3_keys,failing_disk",
@@ -84,6 +87,13 @@ def test_leases_hold_through_faults_that_outlast_them():
     profile = "members:size=3,fault_ms=2000,pause_leader,hang_leader_disk,lease_holders"
     runs = [play(profile, seed, STEPS) for seed in range(4)]
     assert any(run.event_counts["lease renewed"] for run in runs)
+
+
+@pytest.mark.parametrize("is_closed", [False, True])
+def test_a_v3_that_ignores_whether_v2_is_protected_fails_the_run(is_closed, monkeypatch):
+    monkeypatch.setattr(Protection, "v3_needs_v2_root", lambda _: is_closed)
+    with pytest.raises(SimulationFailed, match="v2's root" if is_closed else "permissions_hold"):
+        play(V2_AUTH, 0, SHORT_STEPS)
 
 
 def test_verdi_theorems_hold_at_each_step():

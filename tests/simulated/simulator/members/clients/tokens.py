@@ -5,7 +5,7 @@ import contextlib
 
 from tests.simulated.simulator.durability import require
 from tests.simulated.simulator.members import nemesis
-from tests.simulated.simulator.members.api import PASSWORD, Failed
+from tests.simulated.simulator.members.api import PASSWORD, V2_ROOT_TOKEN, Failed
 from tests.simulated.simulator.members.oracle.steps import Interval
 from vard_http._protobuf.administration import AuthenticateRequest
 from vard_http._protobuf.messages import RangeRequest, RangeResponse
@@ -16,6 +16,8 @@ async def idle_tokens(world, host, rng):
     if seconds > 3:
         return
     login = await world.api.call(host, "Auth/Authenticate", AuthenticateRequest("root", PASSWORD))
+    if login.token == V2_ROOT_TOKEN:
+        return  # It is the password itself, and has no TTL.
     branch = host.branch
     await asyncio.sleep(seconds)
     if nemesis.kill in world.choices.faults and rng.random() < 0.5:

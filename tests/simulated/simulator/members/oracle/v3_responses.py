@@ -7,8 +7,10 @@ import bcrypt
 from msgspec.structs import replace
 
 from tests.simulated.simulator.durability import Violation, require
+from tests.simulated.simulator.members.api import V2_ROOT_TOKEN
 from tests.simulated.simulator.members.oracle import old_limits
 from tests.simulated.simulator.members.oracle.steps import Interval
+from tests.simulated.simulator.members.oracle.v2_root import REMEDY, V2RootRule
 from tests.simulated.simulator.model import accounts, keys, permissions, v3
 from tests.simulated.simulator.model.state import Rejected, kind_of, response, without
 from tests.simulated.simulator.system.clock import SECOND
@@ -23,6 +25,7 @@ MAX_JUMPS_SECONDS = 60
 
 _UNAUTHORIZED = (permissions.ANONYMOUS, permissions.DENIED)
 _LOCK_KINDS = ("Lock", "Unlock", "Campaign", "Proclaim", "Resign", "Leader")
+_PUBLIC_KINDS = ("Authenticate", "AuthStatus")
 _NO_EXACT_REVISION = ("Alarm", "LeaseKeepAlive", "LeaseTimeToLive")
 
 
@@ -41,6 +44,7 @@ class V3Call:
         self._token_used_at = host.tokens.get(token)
         self._sent_at = order.world.system.scheduler.now
         self._interval = interval = Interval(order, host)
+        self._v2_root = V2RootRule(interval, token)
         self._is_kv_write = self._kind in v3.KV_KINDS and v3.is_write(request)
         if self._is_kv_write:
             order.unapplied[encode(request)] += 1
@@ -53,6 +57,7 @@ class V3Call:
         return self._interval.own is None or self._interval.replica.mvcc.is_standby
 
     def responded(self, fields):
+        self._check_v2_root()
         if self._is_on_standby:
             self._check_on_standby(fields)
         elif self._kind == "Authenticate":
@@ -77,12 +82,14 @@ class V3Call:
         if not self._is_justified(text):
             self._fail(text)
         self._world.count("checked operation")
+        if text.startswith(REMEDY):
+            self._world.count("v3 needs v2's root")
         self._world.count(f"rejected: {text}" if text in _UNAUTHORIZED else "rejected")
 
     @property
     def has_lacked_permission(self):
         """Returns whether any state since the request has forbidden it to its user."""
-        return any(self._authorizations(stale=True))
+        return self._v2_root.may_reject or any(self._authorizations(stale=True))
 
     @property
     def has_outlived_password(self):
@@ -92,6 +99,12 @@ class V3Call:
             len({users[name].password_hash for users in states if name in users}) > 1
             for name in self._users
         )
+
+    def _check_v2_root(self):
+        if self._kind not in _PUBLIC_KINDS and not self._is_on_standby:
+            require(not self._v2_root.must_reject, "permissions_hold", self._request)
+            if self._v2_root.must_admit:
+                self._world.count("v3 admits v2's root")
 
     def _record_use_of_token(self):
         if self._token_used_at and self._kind in v3.KV_KINDS and "" not in self._users:
@@ -122,6 +135,10 @@ class V3Call:
     def _is_justified(self, text):
         request = self._request
         stale = not (self._could_catch_up and v3.knows(request)) or self._may_be_stale
+        if text.startswith(REMEDY):
+            return self._v2_root.may_reject
+        if text == INVALID_TOKEN and self._v2_root.must_admit:
+            return False
         if text == INVALID_TOKEN:
             states = [step.state.accounts for step in self._interval.steps(stale=True)]
             return not (self._is_token_fresh and all(self._token in each.tokens for each in states))
@@ -236,11 +253,18 @@ class V3Call:
 
     def _check_login(self, token):
         owners = [step.state.accounts.tokens.get(token) for step in self._interval.steps()]
-        is_right = None in self._login_rejections() and self._request.name in owners
+        if token == V2_ROOT_TOKEN:
+            is_right = self._v2_root.may_apply and self._v2_root.is_root(self._request)
+        else:
+            is_right = None in self._login_rejections() and self._request.name in owners
         require(is_right, "permissions_hold", self._request)
 
     def _login_rejections(self):
         """A login also fails if the password is set between its check and its log entry."""
+        if self._v2_root.may_apply and not self._v2_root.is_root(self._request):
+            yield accounts.WRONG_PASSWORD
+        if self._v2_root.must_apply:
+            return
         name = self._request.name
         first = self._interval.first.state.accounts.users.get(name)
         for step in self._interval.steps():
