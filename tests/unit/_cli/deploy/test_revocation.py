@@ -1,7 +1,4 @@
-"""Tests `vard-http revoke` and `remove-member` by the files that they write.
-
-tests/e2e/site/ runs them against a cluster.
-"""
+"""Tests `vard-http revoke` and `remove-member` by the files that they write."""
 
 import contextlib
 import re
