@@ -128,8 +128,12 @@ class LossDetector:
         if self._flags.auto_resize:
             peers = sorted({*peers, *map(tuple, self._initial_peers)})
             await self._wait_for_permission(peers, INSTALLATION_TIMEOUT_SECONDS)
-        elif self._replica.term > BOOTSTRAP_TERM:  # A new directory was checked before it was made.
+        elif self._replica.term > BOOTSTRAP_TERM:
             await self._wait_for_permission(peers, FIRST_TIMEOUT_SECONDS)
+        elif not self._replica.voters:
+            # A founder has asked all members. One that joins has its ID from a single member,
+            # which may have missed an earlier start under that ID.
+            await self._wait_for_permission(self._initial_peers, PEER_TIMEOUT_SECONDS)
 
     def accept_peer(self, handshake: Handshake, connection: asyncio.Transport) -> None:
         """Works like the replica's method, but first asks what the peer knows.

@@ -166,6 +166,25 @@ async def _joins_a_minority(cluster, disks, rng):
     await cluster.serves(data, [new, running])
 
 
+async def _joins_through_a_member_that_lags(cluster, disks, rng):
+    """That member has missed its first start, and would win its vote. The third knows better."""
+    lagging, *others = sorted(cluster.hosts, key=lambda host: host.peer_url)
+    knowing, wiped = rng.sample(others, 2)
+    cluster.set(auto_rejoin=False)
+    with ignoring_silent_founders():
+        lagging.boot({})
+        await until(lambda: lagging.replica, describe=lambda: lagging.advice)
+    lagging.stop()
+    data = await found_another(cluster, others)
+    wiped.stop()
+    with blocked_links(cluster.world, links_between([knowing], [lagging])):
+        cluster.boot(hosts=[knowing, lagging])
+        await asyncio.sleep(3 + rng.random())
+        wiped.boot({}, initial_cluster_state="existing")
+        await wiped.exits("already been bootstrapped")
+    await cluster.serves(data, [knowing, lagging])
+
+
 async def _damaged_beside_another_history(cluster, disks, rng):
     a, *others = cluster.hosts
     await found_another(cluster, others)
@@ -237,6 +256,7 @@ CASES = suite(
         _was_removed,
         _completes_the_quorum,
         _joins_a_minority,
+        _joins_through_a_member_that_lags,
         _damaged_beside_another_history,
         _beside_backups,
         _beside_unreadable_location,
