@@ -113,9 +113,7 @@ class Repair:
         self._find_newer_backup = find_newer_backup
         self._backups: Backups = NoNewerBackup()
         quiet_seconds = QUIET_SECONDS if config.auto_rejoin else BRIEF_QUIET_SECONDS
-        # Members on other machines cannot call the default URL, and that start must be quick.
-        is_known = may_be_called and not self._flags.has_default_peer_urls
-        self._quiet_seconds = quiet_seconds if is_known else 0
+        self._quiet_seconds = quiet_seconds if may_be_called else 0
         self._tls = tls
         self._known_notes = known_notes
         self._doubt = doubt

@@ -41,6 +41,16 @@ async def _lists_only_itself(cluster, disks, rng):
     await a.waits("has no other member")
 
 
+async def _has_the_default_peer_url(cluster, disks, rng):
+    """Its flags are those of its first start, from before a `member update`."""
+    a, *others = cluster.hosts
+    cluster.boot(disks.current.images, others)
+    await cluster.serves(disks.current.data, others)
+    url = "http://localhost:2380"
+    a.boot({}, initial_advertise_peer_urls=url, initial_cluster=f"{a.name}={url}")
+    await a.waits("is not in --initial-cluster has data")
+
+
 async def _most_data_is_lost(cluster, disks, rng):
     """The member that is silent at first has the only copy."""
     a, b, survivor = cluster.hosts
@@ -250,6 +260,7 @@ CASES = suite(
     (
         _founders_differ,
         _lists_only_itself,
+        _has_the_default_peer_url,
         _most_data_is_lost,
         _most_data_is_intact,
         _is_replaced,
