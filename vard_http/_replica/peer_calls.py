@@ -24,6 +24,7 @@ from vard_http._dial.errors import describe_error
 from vard_http._dial.http import HttpClient, Request, Response
 from vard_http._peer.queries import OutgoingQueries
 from vard_http._util.randomness import secure_rng
+from vard_http._util.units import NANOSECONDS_PER_SECOND
 
 CONFIRM_PATH: Final = b"/vard/insight/confirm"
 """The reports were the first to use it, and its name is a format."""
@@ -32,6 +33,9 @@ CONFIRM_TIMEOUT_SECONDS: Final = 5.0
 
 SENDER_HEADER: Final = "x-server-from"
 """The link proxy of a local cluster reads it. A member must not, because anybody can send it."""
+
+TIME_HEADER: Final = "x-vard-time"
+"""A rejection at CONFIRM_PATH has the member's time here, in nanoseconds since 1970."""
 
 _NONCE_BYTES: Final = 16
 _DECODE_ERRORS: Final = (msgspec.MsgspecError, UnicodeDecodeError, RecursionError)
@@ -161,14 +165,17 @@ class PeerCalls:
         finally:
             self._pending.remove(body)
 
-    async def read_clock(self, member: int) -> int | None:
-        """Returns a member's time in whole seconds since 1970, or None if it does not respond."""
+    async def read_clock(self, member: int) -> tuple[int, int] | None:
+        """Implements `peer_clocks.ReadClock`. 0.14 tells its time only in whole seconds."""
         try:
-            # A member rejects this at once, and the rejection has a Date.
+            # A member rejects this at once, and the rejection has its time.
             response, _ = await self.exchange(member, _CONFIRM, msgspec.Raw(b"null"))
-            return int(parsedate_to_datetime(response.headers.get("date", "")).timestamp())
+            if exact := response.headers.get(TIME_HEADER):
+                return int(exact), int(exact)
+            seconds = int(parsedate_to_datetime(response.headers.get("date", "")).timestamp())
         except Unreachable, ValueError:
             return None
+        return seconds * NANOSECONDS_PER_SECOND, (seconds + 1) * NANOSECONDS_PER_SECOND
 
     async def _try_urls(
         self, member: int, method: PeerMethod[Any, Any], body: bytes

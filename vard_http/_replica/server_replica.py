@@ -113,6 +113,8 @@ class ServerReplica(Replica[ServerMachine]):
 
     async def compare_clocks(self) -> None:
         """Keeps `peer_clocks` up to date from when this member is published, until cancelled."""
+        if self.voters != (self.me,):
+            self.peer_clocks.await_answers()
         await shielded(self.published)
         while True:
             peers = [member for member in self.cluster.members if member != self.me]

@@ -253,7 +253,7 @@ class ServerMachine:
 
     def due_commands(self, now: int, leader_seconds: float) -> Iterator[Command]:
         """Yields a `sync` if any key has a TTL, and sets the version of a new cluster."""
-        if self.store.has_ttl:
+        if now and self.store.has_ttl:
             cutoff = self.store.cutoff(now, MAX_EXPIRED_NODES_PER_SYNC)
             self._partial_sync_time = cutoff if cutoff < now else None
             yield Sync(cutoff)

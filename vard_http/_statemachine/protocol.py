@@ -171,8 +171,8 @@ class Machine(Protocol):
     def due_commands(self, now: int, leader_seconds: float) -> Iterable[Any]:
         """Returns the commands that the leader must propose at `now`, such as key expiry.
 
-        The leader has been in office for `leader_seconds`. It calls this method again immediately
-        if one of the commands has the outcome MORE_DUE.
+        `now` is 0 while the time is unknown. The leader has been in office for `leader_seconds`. It
+        calls this method again immediately if one of the commands has the outcome MORE_DUE.
         """
 
     def freeze(self) -> Iterator[bytes]:

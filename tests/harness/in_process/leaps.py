@@ -19,10 +19,10 @@ def count_as_elapsed(monkeypatch, skipped_ns):
     class LeapingClocks(PeerClocks):
         async def _ask(self, peer, read):
             async def read_without_leap(peer):
-                seconds = await read(peer)
+                reading = await read(peer)
                 if skipped_ns() != before_ns:
                     raise _LeapError
-                return seconds
+                return reading
 
             while True:
                 before_ns = skipped_ns()

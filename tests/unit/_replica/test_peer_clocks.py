@@ -1,5 +1,7 @@
 """A change's time has a doubt exactly while its member does not know that the clocks agree."""
 
+from itertools import combinations
+
 import pytest
 
 from vard_http._replica.peer_clocks import PeerClocks
@@ -22,7 +24,10 @@ class Member:
     async def compare(self, *errors, is_alone=False):
         async def read(peer):
             error = errors[peer]
-            return None if error is None else int(EPOCH_SECONDS + self.seconds + error)
+            if error is None:
+                return None
+            seconds = int(EPOCH_SECONDS + self.seconds + error)  # 0.14 tells no more.
+            return seconds * SECOND, (seconds + 1) * SECOND
 
         await self.clocks.compare(range(len(errors)), read, is_alone=is_alone)
         self.seconds += 3
@@ -84,3 +89,44 @@ async def test_the_only_voter_keeps_trusting_its_clock_until_an_added_one_answer
     assert member.doubt() == 0
     await member.compare(600)
     assert member.doubt() == 1024
+
+
+async def view_of(member, errors, silent):
+    """Returns the PeerClocks of the member at this position of `errors`, and its time."""
+    clock = Member()
+    times_ns = [(EPOCH_SECONDS + error) * SECOND for error in errors]
+
+    async def read(peer):
+        return None if peer in silent else (times_ns[peer], times_ns[peer])
+
+    peers = [peer for peer in range(len(errors)) if peer != member]
+    await clock.clocks.compare(peers, read, is_alone=False)
+    return clock.clocks, times_ns[member]
+
+
+@pytest.mark.parametrize("size", range(2, 8))
+async def test_no_ttl_begins_before_a_time_that_any_leader_takes_for_reached(size):
+    """All clocks differ, and each member knows those of any majority."""
+    errors = range(0, 10 * size, 10)
+    views = [
+        await view_of(member, errors, silent)
+        for count in range((size + 1) // 2)
+        for silent in combinations(range(size), count)
+        for member in range(size)
+        if member not in silent
+    ]
+    earliest_start_ns = min(clocks.start_of_ttl(now_ns) for clocks, now_ns in views)
+    latest_expiry_ns = max(clocks.stamp_expiry(now_ns) for clocks, now_ns in views)
+    assert latest_expiry_ns < earliest_start_ns + SECOND // 1000  # A doubt adds less than that.
+
+
+async def test_clocks_that_agree_move_no_ttl():
+    member = Member()
+    await member.compare(0, 0)
+    now_ns = EPOCH_SECONDS * SECOND + int(member.seconds * SECOND)
+    assert member.clocks.start_of_ttl(now_ns) == member.clocks.stamp_expiry(now_ns) == now_ns
+
+
+async def test_a_time_from_the_majority_still_has_the_doubt_of_the_own_clock():
+    clocks, now_ns = await view_of(0, [600, 0, 0], ())
+    assert doubt_of(clocks.stamp_expiry(now_ns)) == 1024 * SECOND

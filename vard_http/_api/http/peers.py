@@ -22,9 +22,7 @@ from vard_http._config.identity import format_id
 from vard_http._listener import BrokenBody, Head, RequestHandler, ResponseWriter
 from vard_http._replica import ServerReplica
 from vard_http._replica.cluster.quorum_check import CHECK_CHANGE, CheckReply
-from vard_http._replica.peer_calls import (
-    CONFIRM_PATH,
-)
+from vard_http._replica.peer_calls import CONFIRM_PATH, TIME_HEADER
 from vard_http._statemachine.mvcc.errors import StatusError
 
 MAX_POST_BODY_BYTES: Final = 1 << 20
@@ -36,7 +34,8 @@ PostHandler = Callable[[bytes], Awaitable[Response]]
 async def confirm(replica: ServerReplica, body: bytes) -> Response:
     """Serves CONFIRM_PATH."""
     if not replica.calls.is_pending(body):
-        return plain_error(403, b"this query is not pending")
+        time = TIME_HEADER.encode(), b"%d" % replica.clock.time_ns()
+        return plain_error(403, b"this query is not pending", time)
     return Response(200, ())
 
 

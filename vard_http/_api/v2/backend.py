@@ -33,6 +33,7 @@ from vard_http._statemachine.v2 import (
     Watcher,
     added_bytes,
     errors,
+    expiration,
 )
 from vard_http._statemachine.v2.auth_store import Accounts
 from vard_http._statemachine.v2.watch import Deliver
@@ -160,7 +161,12 @@ class MemberBackend:
         elif self._memory.may_be_short and self._memory.rejects(command):
             callback(StoreError(errors.RAFT_INTERNAL, NO_MEMORY, 0))
         else:
-            if (now := self._replica.peer_clocks.stamp(command.now)) != command.now:
+            clocks = self._replica.peer_clocks
+            expires = getattr(command, "expires", None)
+            if expires and (shift := clocks.start_of_ttl(command.now) - command.now):
+                now = clocks.stamp_shifted(command.now + shift, shift)
+                command = replace(command, now=now, expires=expiration(expires + shift, 0))
+            elif (now := clocks.stamp(command.now)) != command.now:
                 command = replace(command, now=now)
             self._replica.proposals.propose(AuthoredCommand(by, command), callback)
 

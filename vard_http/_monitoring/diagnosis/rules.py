@@ -67,8 +67,8 @@ MAX_LEADER_CHANGES_PER_HOUR: Final = 3.0
 """A member that reports no recent leader changes must exceed both limits over its uptime."""
 
 SKEW_THRESHOLDS_SECONDS: Final = Thresholds(warn=0.5, fail=5.0)
-"""The member that receives a write sets the expiry time, and the leader enforces it. TTLs are
-therefore off by the skew between their clocks."""
+"""The member that receives a write sets the expiry time, and the leader enforces it. TTLs can
+therefore last longer by the skew between the clocks."""
 
 FSYNC_THRESHOLDS_SECONDS: Final = Thresholds(warn=0.010, fail=0.100)
 """etcd recommends a p99 fsync latency below 10 ms, and 100 ms is a whole heartbeat interval."""

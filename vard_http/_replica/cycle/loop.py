@@ -371,7 +371,7 @@ class RaftLoop:
         """
         self._scheduler.next_leader_tick = now + LEADER_TICK_INTERVAL_SECONDS
         leader_seconds = now - self._leadership.elected_at
-        time_ns = self._peer_clocks.stamp(self._clock.time_ns())
+        time_ns = self._peer_clocks.stamp_expiry(self._clock.time_ns())
         for command in self._machine.due_commands(time_ns, leader_seconds):
             self._proposals.propose_as_leader(command, self._on_due_command_applied)
 
