@@ -58,7 +58,7 @@ def _default_amount(content: Content) -> int:
 
     The cluster could then not raise them to its clock's value. 0.14 raises them no further, so they
     rise halfway to the value at the time of the backup, whose clock may have been ahead. A CORRUPT
-    alarm keeps the cluster from raising the revision.
+    alarm keeps the cluster from raising the revision until it is disarmed.
     """
     counters = (content.revision, content.store.index)
     is_frozen = AlarmType.CORRUPT.name in alarms_in(content.applier_chunks)

@@ -49,7 +49,8 @@ def _next_step(replica: ServerReplica) -> Command | ApplierCommand | None:
     if stored.startswith(b"+"):
         now_ns = clocks.time_ns()
         highest = max(replica.store.index, replica.mvcc.revisions.revision)
-        value = b"%d" % bump.counter_after_restore(highest, now_ns, int(stored))
+        median_ns = replica.peer_clocks.median(now_ns)
+        value = b"%d" % bump.counter_after_restore(highest, median_ns, int(stored))
         return CompareAndSwap(now_ns, RESTORED_COUNTER_PATH, value, prev_index=node.modified)
     counter = int(stored)
     if replica.store.index >= counter:

@@ -305,7 +305,8 @@ class Takeover:
             raise Refused(f"--bump-revision is too large: a revision's limit is {MAX_COUNTER}")
         if (offset := clock_offset(query.bump_revision)) is not None:
             # Like a restore, it continues at the clock's value, so that a later one is above it.
-            bump_to = counter_after_restore(highest, local.now_ns(), offset)
+            median_ns = local.replica.peer_clocks.median(local.now_ns())
+            bump_to = counter_after_restore(highest, median_ns, offset)
         if query.action == "force":
             await local.set_fence_source_from(local.revision)
             copied = local.revision

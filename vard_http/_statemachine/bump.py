@@ -9,8 +9,9 @@ from typing import Annotated, Final
 
 import msgspec
 
+from vard_http._statemachine.members import RESTORED_COUNTER_PATH
 from vard_http._statemachine.mvcc.log.apply import KIND_BUMP, V3Applier
-from vard_http._statemachine.v2 import Store
+from vard_http._statemachine.v2 import Node, Store
 
 MAX_COUNTER: Final = (1 << 63) - (1 << 48)
 """A revision is a signed 64-bit number, and later writes need some of that range too."""
@@ -65,6 +66,13 @@ def counter_after_restore(highest: int, now_ns: int, offset: int = 0) -> int:
     """
     by_clock = clock_counter(now_ns) + offset
     return min(by_clock if by_clock > highest else highest + DEFAULT_BUMP, MAX_COUNTER)
+
+
+def restored_counter(store: Store) -> int:
+    """Returns the value at which a restored cluster's counters continue, or 0 if none is chosen."""
+    node = store.peek(RESTORED_COUNTER_PATH)
+    value = (node.value or b"") if isinstance(node, Node) else b""
+    return int(value) if value.isdigit() else 0
 
 
 class BumpApplier:

@@ -34,10 +34,11 @@ from vard_http._protobuf.protobuf import Message, encode
 from vard_http._replica import ReplicaError, ServerReplica
 from vard_http._replica.callbacks import OutcomeCallback, run_callback
 from vard_http._replica.leadership import Leadership
-from vard_http._statemachine import ApplierCommand, Cluster, UnsupportedByCluster
+from vard_http._statemachine import ApplierCommand, Cluster, UnsupportedByCluster, bump
 from vard_http._statemachine.mvcc import errors, validation
 from vard_http._statemachine.mvcc.errors import StatusError
 from vard_http._statemachine.mvcc.log import batches, commands, old_limits
+from vard_http._statemachine.mvcc.log.apply import KIND_BUMP
 from vard_http._statemachine.mvcc.log.sliced_txn import KIND_TXN
 from vard_http._util import sizes
 
@@ -278,6 +279,22 @@ class Proposer:
             raise not_capable(self._replica) from None
         if reservation is not None:
             self._memory.reserve(reservation, size, None, server_bytes=size)
+        if type(request) is pb.AlarmRequest and request.action == pb.AlarmAction.DEACTIVATE:
+            self._raise_restored_revision()
+
+    def _raise_restored_revision(self) -> None:
+        """Repeats the bump of a restore, if a CORRUPT alarm has kept it from raising the revision.
+
+        The entry directly follows the one that disarms the alarm, so it precedes the first write.
+        It has no effect while another such alarm remains.
+        """
+        replica = self._replica
+        counter = bump.restored_counter(replica.store)
+        store = replica.mvcc
+        is_frozen = store.alarms.has(pb.AlarmType.CORRUPT) and store.standby is None
+        if is_frozen and store.revisions.revision < counter and self._supports(KIND_BUMP):
+            command = ApplierCommand(KIND_BUMP, bump.encode(bump.Bump(revision=counter)))
+            replica.proposals.propose(command, lambda outcome: None)
 
     def _would_miss_hand_back(self, request: Message) -> bool:
         """Returns whether `request` changes accounts while a hand-back has fenced the cluster.
