@@ -53,6 +53,7 @@ class ClientLimits(msgspec.Struct, frozen=True):
 
 
 class _AwaitingCaller:
+    ticket = None
     disconnected = False
 
 
@@ -291,6 +292,8 @@ class KeysService:
             and not (brief and outcome.node)  # Only the response to a deletion is never brief.
             and (_is_large(outcome.node) or _is_large(outcome.prev))
         ):
+            if request.caller is not None and (ticket := request.caller.ticket) is not None:
+                ticket.release()  # Its deadline would report an applied write as timed out.
             respond = partial(self._respond_with_outcome, method_label, request, brief, outcome)
             self.memory.when_write_may_respond(respond)
         else:

@@ -13,6 +13,7 @@ from vard_http._api.common.request import Credentials, Response
 from vard_http._api.v2.authorizer import KeysAuthorizer
 from vard_http._api.v2.keys import METHODS, Get, KeysRequest
 from vard_http._gocompat.encoding import KEYS_PREFIX
+from vard_http._listener.fairness.queues import Ticket
 from vard_http._replica import Histogram
 from vard_http._util import clocks
 
@@ -60,6 +61,10 @@ class KeysMeter:
 
 
 class Caller(Protocol):
+    @property
+    def ticket(self) -> Ticket | None:
+        """Returns the request's place in its client's window, unless it is exempt."""
+
     @property
     def disconnected(self) -> bool:
         """Returns whether the client can no longer receive the response."""

@@ -240,6 +240,22 @@ async def test_the_large_response_to_a_write_waits_only_while_memory_is_short(
     assert not reader.transport.written
 
 
+async def test_an_applied_write_cannot_time_out_while_its_response_waits(
+    service: Service, client: Client
+) -> None:
+    store = service.v2_api.store
+    store.set(b"/1/k", b"v" * WRITE_SLICE_BYTES, now=1)
+    service.memory.reserve(Reservation(), service.memory.limit - 1, None)
+    client.send(request_bytes("DELETE", KEY))
+    ticket = client.connection.ticket
+    assert ticket is not None
+    ticket.time_out = client.connection._time_out  # As if it had long waited for its turn.
+    await until(lambda: not store.peek(b"/1/k"))
+    await service.replica.requests.read_barrier()
+    assert not client.transport.written
+    assert ticket.time_out is None
+
+
 async def test_responses_do_not_depend_on_where_the_requests_are_split(
     handler: ClientHandler,
 ) -> None:
