@@ -92,7 +92,9 @@ def _require_vacant(data_dir: Path) -> None:
     names = sorted(
         os.fsencode(path.name)
         for path in data_dir.iterdir()
-        if path.name not in _NO_DATA and not path.match(SCRATCH_PATTERN)
+        if path.name not in _NO_DATA
+        and not path.match(SCRATCH_PATTERN)
+        and not (path.name == "member" and path.is_file())  # See `block_etcd`.
     )
     if names:
         # Runbooks for etcd empty a data directory by removing member/.

@@ -74,7 +74,7 @@ def _without_effect(config: Config, *, gateway: bool) -> Iterator[_Finding]:
 def _has_replaced_etcd(config: Config) -> bool:
     """Returns whether etcd has used --wal-dir or the data directory, so that the flag was its."""
     data_dirs = filter(None, (config.data_dir, config.etcd_default_dir))
-    traces = (Path(each, name) for each in data_dirs for name in ("member", "vard.db-etcd"))
+    traces = (Path(each, name) for each in data_dirs for name in ("member/snap", "vard.db-etcd"))
     return any(Path(config.wal_dir).glob("*.wal")) or any(map(os.path.exists, traces))
 
 

@@ -1,4 +1,4 @@
-"""What a member that has started on etcd's data does about etcd's files and etcd's clients."""
+"""Keeps etcd off a member's directory, and deals with the files and clients that etcd has left."""
 
 import asyncio
 from collections.abc import Iterator
@@ -14,7 +14,7 @@ from vard_http._statemachine.first_write import has_had_write
 from vard_http._statemachine.protection import Protection
 from vard_http._statemachine.v2.auth_model import GUEST
 from vard_http._storage import StorageError
-from vard_http._storage.etcd_origin import has_etcd_files, old_copies, read_origin
+from vard_http._storage.etcd_origin import block_etcd, has_etcd_files, read_origin
 from vard_http._util.futures import shielded
 from vard_http._util.logger import Logger
 
@@ -39,7 +39,17 @@ class AfterEtcd:
             Path(config.data_dir), Path(config.wal_dir) if config.wal_dir else None
         )
         self._has_failed = asyncio.Event()
-        self._has_begun_move = bool(old_copies(self._files.data_dir)) and not self._had_files
+
+    def block_etcd(self) -> None:
+        """Makes an etcd exit that would start empty here. A full disk must not stop the start."""
+        try:
+            block_etcd(self._files.data_dir)
+        except OSError as error:
+            log.warning(
+                f"{self._files.member}, which stops an etcd that is started by mistake, cannot be"
+                " written; the next start tries again",
+                cause=str(error),
+            )
 
     async def warn_of_closed_apis(self) -> None:
         if self._had_files:
@@ -59,7 +69,7 @@ class AfterEtcd:
 
     def _move_after_write(self) -> None:
         replica = self._replica
-        if self._has_begun_move or has_had_write(replica.store, replica.mvcc, replica.cluster):
+        if has_had_write(replica.store, replica.mvcc, replica.cluster):
             replica.ready_handler.before_outcome = None
             if not self._try_to_move():
                 self._has_failed.set()

@@ -438,6 +438,7 @@ class Member:
         config = self.config
         replica = self.replica
         after_etcd = AfterEtcd(replica, config)
+        after_etcd.block_etcd()
         self.eraser = HistoryEraser(replica, after_etcd.erase_files)
         self._standby = StandbyService(replica, config, self.v3.quota_bytes)
         self._loss_detector = LossDetector(

@@ -1,5 +1,9 @@
-"""Records which files of etcd a member's data was taken from. The record is a format."""
+"""Records which files of etcd a member's data was taken from, and keeps etcd off its directory.
 
+The record is a format.
+"""
+
+import os
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
@@ -14,6 +18,12 @@ ORIGIN: Final = "vard.db-etcd"
 OLD_COPY: Final = "member.before-vard"
 """etcd's `member/` gets this name after the first write. A later copy gets a number after it."""
 
+_NOTICE: Final = f"""\
+This is a data directory of vard-http, and its data is in vard.db*.
+This file stops etcd, which would serve an empty or outdated store here.
+If etcd has run here, its last files are in {OLD_COPY}, unless they have been deleted.
+""".encode()
+
 Origin = Mapping[str, str]
 """Maps the ID of each member of etcd to the fingerprint of its files at the time of the import."""
 
@@ -24,6 +34,14 @@ def has_etcd_files(data_dir: Path) -> bool:
         return any(is_present(data_dir / "member" / name) for name in ("snap", "wal"))
     except OSError as error:
         raise unusable(data_dir, error) from error
+
+
+def block_etcd(data_dir: Path) -> None:
+    """Puts a file where etcd would create `member/`, unless something is there. Raises OSError."""
+    path = data_dir / "member"
+    if not os.path.lexists(path):
+        with atomic_write(path) as file:
+            file.write(_NOTICE)
 
 
 def old_copies(data_dir: Path) -> list[Path]:

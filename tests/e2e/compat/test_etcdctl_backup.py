@@ -42,5 +42,5 @@ def test_backup_fails_on_a_vard_http_directory_and_leaves_it_unchanged(tmp_path:
         before = files(data)
         outcome = Etcdctl([server]).run(_backup_command(BACKUP, data, tmp_path))
         assert outcome.status == 1
-        assert outcome.stderr[0].endswith(f"open {data}/member/snap: no such file or directory\n")
+        assert outcome.stderr[0].endswith(f"open {data}/member/snap: not a directory\n")
         assert files(data) == before

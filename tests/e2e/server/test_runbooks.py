@@ -6,11 +6,12 @@ import sys
 
 import pytest
 
+from loadtest.releases import last_source
 from tests.harness.clients.etcd_tools import etcdctl, restore_snapshot
 from tests.harness.clients.v3 import get, put
 from tests.harness.servers.cluster import running_cluster
 from tests.harness.servers.membership import NO_RECONFIG_CHECK, add_member, remove_member
-from tests.harness.servers.processes import Server, start_server
+from tests.harness.servers.processes import start_server
 from tests.harness.servers.repairs import failure_of
 from tests.harness.waiting import wait_until
 
@@ -40,6 +41,7 @@ def test_a_restore_with_etcds_tool_works_once_the_old_data_is_gone(tmp_path, rem
         ]
         if removes_only_member:
             assert b"not in member/" in subprocess.run(ours, capture_output=True).stderr
+            (data / "member").unlink()
         else:
             shutil.rmtree(data)
         restore_snapshot(snapshot, tmp_path / "restored")
@@ -74,18 +76,19 @@ def test_only_the_replaced_member_logs_etcds_verdicts():
         assert "the data is not in member/" in replaced.log()
 
 
+@pytest.mark.ci
 @pytest.mark.etcd
-def test_etcd_starts_empty_on_a_members_data_and_leaves_it_intact():
-    """This happens if `kubeadm upgrade` puts etcd's image back."""
-    with start_server("vard") as server, Server("etcd") as etcd:
+def test_etcd_exits_on_a_members_directory_and_the_last_release_does_not():
+    """etcd starts there if `kubeadm upgrade` puts its image back."""
+    with start_server("vard") as server:
         put(server, "key", "value")
-        server.terminate()
-        data = server.directory / "data"
-        assert ((data / "vard.db").exists(), (data / "member").exists()) == (True, False)
-        (etcd.directory / "data").symlink_to(data)
-        etcd.start()
-        assert get(etcd, "key") is None
-        etcd.terminate()
-        shutil.rmtree(data / "member")
-        server.start()
-        assert get(server, "key") == "value"
+        server.kill()
+        assert (server.directory / "data/member").is_file()
+        server.kind = "etcd"
+        server.spawn()
+        assert server.wait_end() != 0
+        server.kind = "vard"
+        for server.source in (last_source(), None):
+            server.start()
+            assert get(server, "key") == "value"
+            server.terminate()

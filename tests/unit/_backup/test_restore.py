@@ -15,6 +15,7 @@ from vard_http._backup.stopped_member import read_member
 from vard_http._statemachine import ServerMachine
 from vard_http._statemachine.members import read_cluster
 from vard_http._statemachine.mvcc.log.apply import V3Applier
+from vard_http._storage.etcd_origin import block_etcd
 from vard_http._storage.lock import DirectoryLock
 from vard_http._util.files import scratch_directory
 
@@ -91,6 +92,7 @@ def test_a_bump_beyond_the_range_of_revisions_is_rejected(snapshot):
 def test_an_empty_volume_is_filled_in_place(snapshot):
     volume = Path("volume")
     (volume / "lost+found").mkdir(parents=True)
+    block_etcd(volume)  # It remains after `rm vard.db*`.
     inode = volume.stat().st_ino
     run("restore", snapshot, "--data-dir", volume)
     assert volume.stat().st_ino == inode

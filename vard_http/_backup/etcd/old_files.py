@@ -8,16 +8,10 @@ from typing import Final
 
 from vard_http._backup.errors import TransferError
 from vard_http._backup.etcd.files import EtcdFiles
-from vard_http._storage.etcd_origin import OLD_COPY, Origin, old_copies
+from vard_http._storage.etcd_origin import OLD_COPY, Origin, block_etcd, old_copies
 from vard_http._util.files import atomic_write, fsync_directory, is_present
 
 _ETCDS_FILES: Final = ("*.wal", "*.snap", "*.broken", "*.snap.db", "db", "db.tmp*")
-
-_NOTICE: Final = f"""\
-vard-http has taken over this directory, and its data is in vard.db*.
-This file stops etcd, which would serve outdated data here.
-etcd's last files are in {OLD_COPY}, unless they have been purged or deleted.
-""".encode()
 
 
 def move_aside(files: EtcdFiles, origin: Origin) -> Path | None:
@@ -35,9 +29,7 @@ def move_aside(files: EtcdFiles, origin: Origin) -> Path | None:
                 raise TransferError(f"etcd has run on {files.data_dir} since the import")
             target = _unused_name(files.data_dir)
             files.member.rename(target)
-    if not files.member.is_file():
-        with atomic_write(files.member) as file:
-            file.write(_NOTICE)
+    block_etcd(files.data_dir)
     return target
 
 
