@@ -86,6 +86,29 @@ def test_access_that_remains_is_named(api, other):
 
 
 @pytest.mark.ci
+def test_no_access_is_taken_away_in_one_api_by_default():
+    commands = (
+        "user passwd shop",
+        "role revoke shop --path /shop/* --rw",
+        "user revoke shop --roles shop",
+        "role remove shop",
+        "user remove shop",
+    )
+    with Server(bcrypt_cost=4) as server:
+        assert run(server, "-u root:pw auth setup --grant shop=/shop/*").status == 0
+        for command in commands:
+            refused = run(server, f"-u root:pw {command}", b"new\n")
+            assert (refused.status, "each have" in refused.err) == (1, True), command
+            for api in ("--v2", "--v3"):
+                assert run(server, f"-u root:pw {api} {command}", b"new\n").status == 0, command
+        for command in ("user add ann:pw", "user remove ann", "user add bob:pw"):
+            assert run(server, f"-u root:pw {command}").status == 0
+        assert run(server, "-u root:pw --v3 user passwd root", b"other\n").status == 0
+        assert "could not be asked" in run(server, "-u root:pw user remove bob").err
+        assert run(server, "-u root:pw --v2 user remove bob").status == 0
+
+
+@pytest.mark.ci
 @pytest.mark.parametrize("api", ["--v2", "--v3"])
 def test_a_user_reads_and_restores_its_own_directory(api):
     with Server(bcrypt_cost=4) as server:

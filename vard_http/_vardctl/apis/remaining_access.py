@@ -1,4 +1,4 @@
-"""Says which access remains after a command has taken some away.
+"""Keeps a command that takes access away from overlooking the other API.
 
 v2 and v3 have separate users and roles, and `auth setup` creates each of them twice.
 """
@@ -6,14 +6,20 @@ v2 and v3 have separate users and roles, and `auth setup` creates each of them t
 from collections.abc import Iterator, Sequence
 from contextlib import closing, suppress
 from dataclasses import replace
-from typing import Final
+from typing import Final, Literal
 
 from vard_http._util.terminal import escape_name
 from vard_http._vardctl.apis.accounts import Accounts
 from vard_http._vardctl.apis.membership import locate_members
 from vard_http._vardctl.apis.v2.accounts import V2Accounts
 from vard_http._vardctl.apis.v3.accounts import V3Accounts
-from vard_http._vardctl.output.console import CommandError, echo_error, is_v2_disabled
+from vard_http._vardctl.output.console import (
+    CommandError,
+    ExitCode,
+    command_error,
+    echo_error,
+    is_v2_disabled,
+)
 from vard_http._vardctl.session import Session
 from vard_http.client import Client, ClientError, Role, cluster
 from vard_http.client import accounts as v2_accounts
@@ -45,6 +51,34 @@ def holders_of(accounts: Accounts, role: str) -> Sequence[str]:
         return accounts.holders(role)
     except CommandError, ClientError:
         return ()
+
+
+def require_chosen_api(accounts: Accounts, kind: Literal["user", "role"], name: str) -> None:
+    """Raises CommandError if no API was chosen, and both may have the user or role.
+
+    The default would change only v2's, and a namesake in v3 may be somebody else.
+    """
+    if accounts.session.options.api:
+        return
+
+    def exists_in(api: Accounts) -> bool:
+        return name in (api.users() if kind == "user" else api.roles())
+
+    try:
+        if not exists_in(accounts):
+            return
+    except CommandError, ClientError:
+        return  # The command's own request reports it.
+    what = f"the {kind} {escape_name(name)}"
+    try:
+        if not exists_in(V3Accounts(accounts.session)):
+            return
+        reason = f"v2 and v3 each have {what}: run the command with --v2, with --v3, or with each"
+    except V3Missing:
+        return
+    except (CommandError, ClientError) as error:
+        reason = f"v3 may have {what} too, but could not be asked ({error}): give --v2 or --v3"
+    raise command_error(ExitCode.BAD_ARGUMENTS, reason)
 
 
 def report_other_api(

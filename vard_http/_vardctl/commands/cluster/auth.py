@@ -1,6 +1,6 @@
 """The commands `auth`, `user` and `role`, with etcdctl's v2 syntax."""
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 
 import click
 
@@ -15,6 +15,7 @@ from vard_http._vardctl.apis.remaining_access import (
     has_overlap,
     holders_of,
     report_other_api,
+    require_chosen_api,
 )
 from vard_http._vardctl.apis.v2.accounts import V2Accounts
 from vard_http._vardctl.apis.v3.accounts import V3Accounts
@@ -157,6 +158,7 @@ def add_user(accounts: Accounts, credentials: str, no_password: bool = False) ->
 @_pass_accounts
 def remove_user(accounts: Accounts, name: str) -> None:
     """Remove a user."""
+    require_chosen_api(accounts, "user", name)
     accounts.remove_user(name)
     echo(f"User {one_line(name)} removed")
     report_other_api(accounts, namesake=name)
@@ -167,6 +169,7 @@ def remove_user(accounts: Accounts, name: str) -> None:
 @_pass_accounts
 def change_password(accounts: Accounts, name: str) -> None:
     """Prompt for a user's new password and set it."""
+    require_chosen_api(accounts, "user", name)
     accounts.change_password(name, prompt_new_password(name))
     echo("Password updated")
     report_other_api(accounts, namesake=name)
@@ -178,7 +181,9 @@ def change_password(accounts: Accounts, name: str) -> None:
 @_pass_accounts
 def grant_roles(accounts: Accounts, roles: tuple[str, ...], arguments: Sequence[str]) -> None:
     """Grant roles to a user."""
-    _change_roles(accounts.grant_roles, roles, arguments)
+    name = _parse_role_change(roles, arguments)
+    accounts.grant_roles(name, roles)
+    echo(f"User {one_line(name)} updated")
 
 
 @user.command("revoke")
@@ -187,19 +192,19 @@ def grant_roles(accounts: Accounts, roles: tuple[str, ...], arguments: Sequence[
 @_pass_accounts
 def revoke_roles(accounts: Accounts, roles: tuple[str, ...], arguments: Sequence[str]) -> None:
     """Revoke roles from a user."""
-    _change_roles(accounts.revoke_roles, roles, arguments)
+    name = _parse_role_change(roles, arguments)
+    require_chosen_api(accounts, "user", name)
+    accounts.revoke_roles(name, roles)
+    echo(f"User {one_line(name)} updated")
     report_other_api(accounts, users=arguments)
 
 
-def _change_roles(
-    change: Callable[[str, Sequence[str]], None], roles: Sequence[str], arguments: Sequence[str]
-) -> None:
-    # etcdctl checks the flag before the argument.
+def _parse_role_change(roles: Sequence[str], arguments: Sequence[str]) -> str:
+    """Returns the user's name. Like etcdctl, it checks the flag before the argument."""
     if not roles:
         raise CommandError(ExitCode.BAD_ARGUMENTS, "No roles specified; please use `--roles`")
-    name = _parse_user_name(arguments)
-    change(name, roles)
-    echo(f"User {one_line(name)} updated")
+    name: str = _parse_user_name(arguments)
+    return name
 
 
 @role.command("list")
@@ -242,6 +247,7 @@ def add_role(accounts: Accounts, name: str) -> None:
 @_pass_accounts
 def remove_role(accounts: Accounts, name: str) -> None:
     """Remove a role."""
+    require_chosen_api(accounts, "role", name)
     holders = holders_of(accounts, name)
     accounts.remove_role(name)
     echo(f"Role {one_line(name)} removed")
@@ -288,6 +294,7 @@ def revoke_permission(
     """Revoke a role's permission to read or write keys."""
     read, write = _parse_permission(accounts, path, read, write, readwrite)
     name = _parse_role_name(arguments)
+    require_chosen_api(accounts, "role", name)
     # The command may take away the caller's own right to read this.
     before = accounts.role(name)
     holders = holders_of(accounts, name)

@@ -59,8 +59,8 @@ def setup(session: Session, texts: Sequence[str]) -> None:
 
     It sets the password of root, for which it prompts, wherever authentication is still disabled.
     --grant creates a user and a role of the same name. The user logs in with a client certificate,
-    or with a password after `user passwd`. It may also use the locks and elections whose names are
-    below PATH. Repeat the command to add more users.
+    or with a password after `user passwd` with --v2 or --v3. It may also use the locks and
+    elections whose names are below PATH. Repeat the command to add more users.
     """
     reject_api_flag("this command sets up both APIs", V2, V3)
     grants = [_parse_grant(text) for text in texts]
