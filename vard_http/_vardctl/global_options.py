@@ -1,5 +1,6 @@
 """Lets global options follow the command, by moving them before it."""
 
+import re
 from collections.abc import Sequence
 from itertools import takewhile
 from typing import Final
@@ -11,6 +12,8 @@ from vard_http._vardctl.goflags import GoCommand
 from vard_http._vardctl.output.console import ExitCode, command_error
 
 FORMATS: Final = ("simple", "extended", "json", "table")
+
+_HELP: Final = re.compile(r"--?(h|help)(=.*)?", re.DOTALL)
 
 
 def split_global_options(ctx: click.Context, args: Sequence[str]) -> tuple[list[str], list[str]]:
@@ -26,12 +29,14 @@ def split_global_options(ctx: click.Context, args: Sequence[str]) -> tuple[list[
     argument_count = 0
     after_key: list[str] = []
     in_place_of_value = ""
-    has_short_help = False
+    option_words: list[str] = []
     remaining = list(args)
     while remaining and remaining[0] != "--" and not _is_in_program(command, argument_count):
         word = remaining.pop(0)
         if not word.startswith("-") or word == "-":
             kept.append(word)
+            if kept == ["history", "purge"]:
+                continue  # It is a subcommand, although `history` is no group.
             if not isinstance(command, click.Group):
                 argument_count += 1
                 after_key = list(remaining) if argument_count == 1 else []
@@ -41,7 +46,7 @@ def split_global_options(ctx: click.Context, args: Sequence[str]) -> tuple[list[
                 argument_count += 1
                 break
             continue
-        has_short_help |= word == "-h"
+        option_words.append(word)
         name, equals, attached = word.lstrip("-").partition("=")
         following = remaining[0] if remaining else None
         own = options_of(command, ctx).get(name)
@@ -65,9 +70,13 @@ def split_global_options(ctx: click.Context, args: Sequence[str]) -> tuple[list[
             if after_key == [word, *remaining] and _takes_value(command):
                 in_place_of_value = word.partition("=")[0]
     if _is_in_program(command, argument_count):
-        has_short_help |= "-h" in takewhile(lambda word: word != "--", remaining)
-    if has_short_help and argument_count:  # `lock job df -h` would succeed, and run nothing.
-        reason = "-h may be meant as an argument: put -- before it, or give --help for the help"
+        option_words += takewhile(lambda word: word != "--", remaining)
+    # `set KEY "$VALUE"` or `lock job df -h` would succeed, and do nothing.
+    if argument_count and (asks_for_help := next(filter(_HELP.fullmatch, option_words), "")):
+        reason = (
+            f"{asks_for_help.partition('=')[0]} may be meant as an argument: put -- before it, or"
+            " give --help without arguments"
+        )
         raise command_error(ExitCode.BAD_ARGUMENTS, reason)
     if in_place_of_value and argument_count == 1 and not remaining[1:]:
         reason = (

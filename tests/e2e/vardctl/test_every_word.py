@@ -154,6 +154,15 @@ def test_a_word_too_many_is_rejected_in_every_position(name, assert_rejected):
         assert_rejected([*path[:at], "13", *path[at:], *arguments[:-1]], "13")
 
 
+@pytest.mark.parametrize("name", [name for name in COMMANDS if name.startswith("vardctl")])
+def test_only_a_line_without_arguments_shows_the_help(name, assert_rejected):
+    path, arguments = name.split(), all_arguments(name)[:1]
+    assert run_with_environment([*path[1:], "--help"], {}).out.startswith("Usage:")
+    for word in ("--help", "-help", "--help=false", "-h", "--h") if arguments else ():
+        assert_rejected([*path, *arguments, word], "may be meant as an argument")
+        assert_rejected([*path, word, *arguments], "may be meant as an argument")
+
+
 @pytest.mark.parametrize("name", [*COMMANDS, "vardctl"])
 def test_an_option_loses_neither_its_value_nor_the_next_option(name, assert_rejected):
     command, ending = (COMMANDS[name], []) if name in COMMANDS else (main.vardctl, ["ls"])
