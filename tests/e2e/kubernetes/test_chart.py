@@ -10,7 +10,7 @@ import pytest
 import yaml
 
 from scripts import statefulset_manifest
-from tests.e2e.kubernetes.chart import CHART, HELM, IMAGE, render
+from tests.e2e.kubernetes.chart import CHART, HELM, IMAGE, render, render_beside
 from tests.e2e.kubernetes.pods import expand
 from tests.e2e.kubernetes.process import Failure
 from tests.e2e.kubernetes.stateful_set import STATEFUL_SET
@@ -159,6 +159,39 @@ def test_the_arguments_of_a_restore_arrive_unchanged():
 def test_a_mistake_is_rejected(values, reason):
     with pytest.raises(Failure, match=reason):
         render(values)
+
+
+TLS = {"auth": NO_KEYS["auth"] | {"client": EXISTING}}
+BACKUP = {"url": "s3://bucket/a"}
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "lost"),
+    [
+        (TLS | {"backup": BACKUP}, {}, "--cert-file, --backup-dir"),
+        ({"extraArgs": ["--backup-dir=/mnt/a"]}, {}, "--backup-dir"),
+        ({"backup": BACKUP | {"recipients": ["age1a"]}}, {"backup": BACKUP}, "--backup-recipient"),
+        (
+            {"auth": NO_KEYS["auth"] | {"client": EXISTING | {"enableAuthentication": True}}},
+            TLS,
+            "--client-cert-auth",
+        ),
+    ],
+)
+def test_an_upgrade_drops_a_protection_only_with_a_fresh_consent(before, after, lost, tmp_path):
+    running = objects(NO_KEYS | before)["StatefulSet", "vard-http"] | {"status": {}}
+    running["metadata"]["generation"] = 1
+    render_beside(running, NO_KEYS | before, tmp_path)
+    with pytest.raises(Failure, match=f"would lose {lost}[.]") as refusal:
+        render_beside(running, NO_KEYS | after, tmp_path)
+    ((name, value),) = re.findall(
+        r"annotate .* statefulset vard-http (\S+)=(\d+)`", str(refusal.value)
+    )
+    running["metadata"]["annotations"][name] = value
+    render_beside(running, NO_KEYS | after, tmp_path)
+    running["metadata"]["generation"] += 1
+    with pytest.raises(Failure, match="would lose"):
+        render_beside(running, NO_KEYS | after, tmp_path)
 
 
 def test_as_a_subchart_it_has_bitnamis_names(tmp_path):

@@ -91,7 +91,33 @@
 {{- fail "an earlier change has not reached all pods, and could stop the only member that would be left. Repair the pods or roll back, and wait for `kubectl rollout status`" }}
 {{- end }}
 {{- include "vard.checkVolumeSize" (list $ .) }}
+{{- include "vard.checkProtections" (list $ .) }}
 {{- end }}
+{{- end }}
+{{- end }}
+
+{{/*
+Takes the root context and the present StatefulSet. An upgrade without the earlier values resets
+them, which must not turn a protection off. The consent names a generation, so it holds only once.
+*/}}
+{{- define "vard.checkProtections" -}}
+{{- $ := first . }}
+{{- $set := last . }}
+{{- $old := list }}
+{{- range $set.spec.template.spec.containers }}
+{{- $old = concat $old (.command | default list) }}
+{{- end }}
+{{- $new := concat (include "vard.flags" $ | splitList "\n") $.Values.extraArgs }}
+{{- $lost := list }}
+{{- range list "--cert-file" "--client-cert-auth" "--backup-dir" "--backup-recipient" }}
+{{- $pattern := printf "(?m)^%s(=|$)" . }}
+{{- if and (regexMatch $pattern (join "\n" $old)) (not (regexMatch $pattern (join "\n" $new))) }}
+{{- $lost = append $lost . }}
+{{- end }}
+{{- end }}
+{{- $generation := int64 $set.metadata.generation | toString }}
+{{- if and $lost (ne (get $set.metadata.annotations "vard-http/drop-protection") $generation) }}
+{{- fail (printf "the members would lose %s. Keep the earlier values, with --reuse-values or your values file. If you mean it, first run `kubectl --namespace %s annotate --overwrite statefulset %s vard-http/drop-protection=%s`" (join ", " $lost) $.Release.Namespace $set.metadata.name $generation) }}
 {{- end }}
 {{- end }}
 
