@@ -3,7 +3,9 @@
 import json
 from base64 import b64encode
 from collections.abc import Iterator
+from functools import partial
 
+import bcrypt
 import pytest
 
 from tests.harness.clients import v3
@@ -152,3 +154,26 @@ def test_changing_a_password_invalidates_the_old_one(servers: Pair) -> None:
     wait_until(
         lambda: send(v2_server, "GET", "one", "pat").status == 401, "the old password expires"
     )
+
+
+@pytest.mark.parametrize("password", ["", "\0"])
+def test_a_stored_empty_password_admits_nobody(servers: Pair, password: str) -> None:
+    """etcd stores it for a user who is added without one. A member gets the hash from an import."""
+    upstream, server = servers
+    name = f"empty{len(password)}"
+    as_root = partial(v3.post_v3, upstream, token=_root_token(upstream))
+    imported = {"hashedPassword": bcrypt.hashpw(b"", bcrypt.gensalt(4)).decode()}
+    assert "error" not in as_root(
+        "auth/user/add", name=name, **imported if upstream is server else {}
+    )
+    assert "error" not in as_root("auth/user/grant", user=name, role="app")
+    headers = {"Authorization": f"Basic {v3.to_base64(f'{name}:{password}')}"}
+    with server.connect() as connection:
+        assert connection.request("GET", "/v2/keys/app/x", headers).status == 401
+    login = v3.post_v3(upstream, "auth/authenticate", name=name, password=password)
+    assert ("token" in login) == (upstream is not server)
+    assert "error" not in as_root("auth/user/delete", name=name)
+
+
+def _root_token(server: Server) -> str:
+    return str(v3.post_v3(server, "auth/authenticate", name="root", password="root")["token"])

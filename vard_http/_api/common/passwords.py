@@ -103,12 +103,18 @@ def as_v3_user(name: bytes, stored: bytes) -> User:
     return User(b"v3 " + name, stored)
 
 
+def is_empty_password(password: bytes) -> bool:
+    """Returns whether bcrypt reads `password` as the empty one, as it does any run of NULs."""
+    return not password[:MAX_PASSWORD_BYTES].strip(b"\0")
+
+
 class PasswordChecker:
     """Checks passwords, and caches the results under keyed digests.
 
     A correct password is accepted immediately from then on, until the user's hash changes. A
     repeated wrong password costs no CPU time but gets the same delay, so that timing does not
-    reveal what other clients have tried.
+    reveal what other clients have tried. The empty password is never correct, although a user from
+    etcd or from an earlier release may have its hash.
     """
 
     def __init__(self) -> None:
@@ -157,9 +163,10 @@ class PasswordChecker:
             # The same check is already queued or running, so share its result.
             self._checking[digest].append(callback)
         else:
+            can_match = user.password != NO_HASH and not is_empty_password(password)
             check = _Check(
                 user.name[:MAX_USER_NAME_BYTES],
-                _EMPTY_HASH_FORMAT % self.cost if user.password == NO_HASH else user.password,
+                user.password if can_match else _EMPTY_HASH_FORMAT % self.cost,
                 password[:MAX_PASSWORD_BYTES],
                 digest,
             )

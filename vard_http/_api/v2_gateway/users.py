@@ -18,7 +18,7 @@ from typing import Any, Final, NamedTuple
 
 from vard_http._api.common import basic_auth
 from vard_http._api.common.open_watches import OpenWatches
-from vard_http._api.common.passwords import put_bounded
+from vard_http._api.common.passwords import is_empty_password, put_bounded
 from vard_http._api.common.request import (
     Credentials,
     Request,
@@ -283,6 +283,8 @@ class UpstreamAuthorizer(KeysAuthorizer):
         try:
             basic = basic_auth.parse_basic_auth(credentials.authorization) or ()
             name, password = (text.decode() for text in basic)
+            if is_empty_password(password.encode()):  # An etcd might accept it.
+                return None
             call = self._upstream.call
             token = (await call("auth/authenticate", "", name=name, password=password))["token"]
         except ValueError:  # The header is malformed, or not UTF-8.
