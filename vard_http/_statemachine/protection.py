@@ -69,6 +69,11 @@ class V2Rights(msgspec.Struct, frozen=True):
             auth_model.allows(role, key, write=write, recursive=recursive) for role in self.roles
         )
 
+    def has_readable_below(self, directory: bytes) -> bool:
+        below = directory.rstrip(b"/") + b"/"
+        patterns = (pattern for role in self.roles for pattern in role.permissions.read or ())
+        return any(pattern.startswith(below) for pattern in patterns)
+
     def may_watch(self, key: bytes, *, recursive: bool) -> bool:
         """Returns whether either spelling of a key, with or without a final slash, is readable."""
         return any(self.allows(each, recursive=recursive) for each in (key, key + b"/"))

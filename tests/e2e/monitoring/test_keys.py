@@ -1,6 +1,7 @@
 """The reports about keys: usage, search, locks and Kubernetes objects."""
 
 import asyncio
+import functools
 import json
 import random
 
@@ -20,6 +21,7 @@ from tests.harness.clients.reports import (
 from tests.harness.waiting import wait_until
 from vard_http._monitoring.reports import changes as changes_module
 from vard_http._monitoring.reports import endpoints, holders, v2_usage
+from vard_http._statemachine.v2 import Store
 from vard_http.embed import Server
 
 pytestmark = pytest.mark.smoke
@@ -250,6 +252,23 @@ def test_v2s_usage_counts_only_what_the_caller_may_list():
                 )[0]
                 == 401
             )
+
+
+@pytest.mark.ci
+def test_v2s_usage_is_authorized_for_the_state_that_it_measures(monkeypatch):
+    """The permission /ann/* covers a directory /ann, but not a key that exists for a moment."""
+    with Server(bcrypt_cost=4) as server, monkeypatch.context() as patch:
+        with v2_client(server) as client:
+            client.set("/ann", "secret")
+            patch.setattr(Store, "freeze", functools.cache(Store.freeze))
+            assert report(server, "v2-usage")["root"]["keys"] == 1
+            client.delete("/ann")
+        enable_v2_auth(server)
+        grant = json.dumps({"role": "guest", "revoke": {"kv": {"read": ["/*"]}}})
+        assert send(server, "PUT", "/v2/auth/roles/guest", grant, user="root")[0] == 200
+        grant = json.dumps({"role": "guest", "grant": {"kv": {"read": ["/ann/*"]}}})
+        assert send(server, "PUT", "/v2/auth/roles/guest", grant, user="root")[0] == 200
+        assert report(server, "v2-usage", user="ann", prefix=b64("/ann"))["root"]["keys"] == 0
 
 
 def test_changes_come_in_pages_and_say_what_they_miss(server, monkeypatch):

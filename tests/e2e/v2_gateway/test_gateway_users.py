@@ -177,3 +177,39 @@ def test_a_stored_empty_password_admits_nobody(servers: Pair, password: str) -> 
 
 def _root_token(server: Server) -> str:
     return str(v3.post_v3(server, "auth/authenticate", name="root", password="root")["token"])
+
+
+@pytest.fixture(scope="module")
+def member() -> Iterator[Server]:
+    with start_server("vard", [f"--v2-data=v3:{PREFIX}", "--bcrypt-cost=4"]) as member:
+        _add_users_and_keys(member)
+        yield member
+
+
+@pytest.mark.parametrize("user", ["", "root", "ann", "bob", "eve", "unknown"])
+def test_the_ui_and_the_usage_show_the_keys_that_a_get_returns(member: Server, user: str) -> None:
+    def shown(target: str) -> set[str]:
+        response = send(member, "GET", target, user)
+        nodes = json.loads(response.body)["nodes"] if response.status == 200 else ()
+        below = (shown(f"/ui/tree{node['key']}") for node in nodes if node.get("dir"))
+        return {node["key"] for node in nodes if not node.get("dir")}.union(*below)
+
+    def counted(prefix: str) -> int:
+        headers = {"Authorization": f"Basic {v3.to_base64(f'{user}:{user}')}"} if user else {}
+        body = json.dumps({"prefix": v3.to_base64(prefix)}).encode()
+        with member.connect() as connection:
+            response = connection.request("POST", "/vard/v2-usage", headers, body)
+        return int(json.loads(response.body)["root"]["keys"]) if response.status == 200 else 0
+
+    # In the second layout, a permission for a key meets a directory, and one for a prefix a key.
+    for keys in (("/app/x", "/one", "/public", "/other"), ("/app", "/one/x", "/public/x/y")):
+        for name in ("app", "one", "public", "other"):
+            send(member, "DELETE", f"{name}?recursive=true", "root")
+        for key in keys:
+            assert send(member, "PUT", f"{key[1:]}?value=secret", "root").status == 201
+        readable = {key for key in keys if send(member, "GET", key[1:], user).status == 200}
+        assert shown("/ui/tree/") == shown("/ui/search/?q=secret&values=true") == readable
+        assert counted("/") == len(readable)
+        for top in ("/app", "/one", "/public"):
+            assert shown(f"/ui/tree{top}") == {key for key in readable if key.startswith(f"{top}/")}
+            assert counted(top) == sum(key.startswith(top) for key in readable)

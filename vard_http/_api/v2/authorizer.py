@@ -32,6 +32,14 @@ class WatchRights(Protocol):
     def may_watch(self, key: bytes, *, recursive: bool) -> bool: ...
 
 
+class KeyRights(Protocol):
+    """Says which keys a client may use. Two are equal only if they let it read the same."""
+
+    def allows(self, key: bytes, *, write: bool = False, recursive: bool = False) -> bool: ...
+
+    def has_readable_below(self, directory: bytes) -> bool: ...
+
+
 class KeysAuthorizer:
     """Checks requests against the users and roles in the store, once auth is required."""
 
@@ -115,6 +123,14 @@ class KeysAuthorizer:
         if self._protection is not None:
             return self._protection.guest_rights(guest)
         return V2Rights((guest,) if guest else (), is_guest=True)
+
+    async def key_rights(self, credentials: Credentials) -> KeyRights:
+        """Returns a client's rights, if authorization is required. Raises StoreError (300)."""
+        user = await self.authenticate(credentials)
+        if user is None and not credentials.authorization:
+            return self.guest_rights()
+        names = user.roles if user else None
+        return V2Rights(tuple(filter(None, map(self.accounts.role, names or ()))))
 
     def watch_rights(self, client: Hashable) -> WatchRights:
         """Returns the current rights of a client that has a watch. It checks no password."""

@@ -102,15 +102,15 @@ class GatewayBackend:
             return
         key = path.removeprefix(KEYS_ROOT)
         found = self._mirror.peek(path)
-        subtree_allowed = self._allows(key + b"/", subtree_end(key), write)
+        subtree_allowed = self.allows_range(key + b"/", subtree_end(key), write)
         if isinstance(found, Directory):
             allowed = subtree_allowed
         else:
-            allowed = self._allows(key, b"", write) or (found is None and subtree_allowed)
+            allowed = self.allows_range(key, b"", write) or (found is None and subtree_allowed)
         if not allowed or (recursive and not subtree_allowed):
             raise unauthorized_error()
 
-    def _allows(self, key: bytes, end: bytes, write: bool) -> bool:
+    def allows_range(self, key: bytes, end: bytes, write: bool) -> bool:
         """Checks one range. A write needs read permission too, because v2 returns the old value."""
         if self._permissions is None:
             return True
@@ -230,7 +230,7 @@ class GatewayBackend:
             key = planned.path.removeprefix(KEYS_ROOT)
             # Writes to ancestors and to the bookkeeping keys need no permission.
             for begin, end in planned.transaction.written:
-                if begin.startswith(key) and not self._allows(begin, end, True):
+                if begin.startswith(key) and not self.allows_range(begin, end, True):
                     raise unauthorized_error()
             if isinstance(command, Create) and command.in_order:
                 self._mirror.name_in_order(planned)

@@ -12,6 +12,7 @@ from base64 import b64decode
 from collections.abc import Callable, Hashable, Mapping, Sequence
 from contextlib import suppress
 from copy import copy
+from dataclasses import dataclass, field
 from functools import partial
 from hashlib import blake2b
 from typing import Any, Final, NamedTuple
@@ -30,7 +31,7 @@ from vard_http._api.common.request import (
 from vard_http._api.common.route_table import ANY_METHOD, Route
 from vard_http._api.http.service import Service, on_v2
 from vard_http._api.v2 import auth as endpoints
-from vard_http._api.v2.authorizer import KeysAuthorizer, TokenResolver, WatchRights
+from vard_http._api.v2.authorizer import KeyRights, KeysAuthorizer, TokenResolver, WatchRights
 from vard_http._api.v2.backend import Backend
 from vard_http._api.v2.execution import StartWatch
 from vard_http._api.v2.keys import KeysRequest, Operation, Watch
@@ -42,6 +43,7 @@ from vard_http._protobuf import administration as pb
 from vard_http._replica import ServerReplica
 from vard_http._statemachine.key_history import author_of
 from vard_http._statemachine.mvcc.auth.permissions import RangeSet, UserPermissions
+from vard_http._statemachine.mvcc.keys.key_index import KeyRange
 from vard_http._statemachine.protection import (
     ALL_V2_KEYS,
     ALL_V3_KEYS,
@@ -51,6 +53,7 @@ from vard_http._statemachine.protection import (
     v3_login,
 )
 from vard_http._statemachine.v2 import (
+    Directory,
     Store,
     StoreError,
     auth_json,
@@ -106,6 +109,30 @@ class _UpstreamRights(NamedTuple):
         return True
 
 
+@dataclass
+class _UpstreamKeyRights:
+    """Answers for v2's paths from v3's permissions. `keys` is restricted to those."""
+
+    keys: GatewayBackend = field(compare=False)
+    readable: list[KeyRange]
+
+    def allows(self, key: bytes, *, write: bool = False, recursive: bool = False) -> bool:
+        """As in `check_access`, a directory needs the permission for its whole subtree."""
+        if not self.keys.allows_range(key, b"", write):
+            return False
+        path = key.rstrip(b"/")
+        if recursive or isinstance(self.keys.store.peek(KEYS_ROOT + path), Directory):
+            return self.keys.allows_range(path + b"/", subtree_end(path), write)
+        return True
+
+    def has_readable_below(self, directory: bytes) -> bool:
+        path = self.keys.upstream.prefix + directory.rstrip(b"/")
+        return any(
+            first < subtree_end(path) and (end is None or path + b"/" < end)
+            for first, end in self.readable
+        )
+
+
 class UpstreamAuthorizer(KeysAuthorizer):
     """Looks up clients among the upstream's users. `replica` is the member, if there is one."""
 
@@ -140,13 +167,26 @@ class UpstreamAuthorizer(KeysAuthorizer):
 
     async def authenticate(self, credentials: Credentials) -> auth_model.User | None:
         """Returns the client as a v2 user, or None for a guest or a wrong password."""
-        try:
-            identity = await self.identify(credentials)
-        except ClientError as error:
-            raise StoreError(errors.RAFT_INTERNAL, str(error).encode(), 0) from error
+        identity = await self._identify_for_v2(credentials)
         if identity is None or not identity.name:
             return None
         return auth_model.User(identity.name, b"", tuple(role.encode() for role in identity.roles))
+
+    async def key_rights(self, credentials: Credentials) -> KeyRights:
+        identity = await self._identify_for_v2(credentials)
+        if identity is None:
+            return NO_V2_KEYS
+        if identity.rights is None:
+            return ALL_V2_KEYS
+        keys = self._keys.restricted_to(identity.rights)
+        return _UpstreamKeyRights(keys, identity.rights.readable_within(b"", None))
+
+    async def _identify_for_v2(self, credentials: Credentials) -> UpstreamIdentity | None:
+        """Works like `identify`, but raises StoreError (300)."""
+        try:
+            return await self.identify(credentials)
+        except ClientError as error:
+            raise StoreError(errors.RAFT_INTERNAL, str(error).encode(), 0) from error
 
     async def identify(self, credentials: Credentials) -> UpstreamIdentity | None:
         """Returns the client's identity. Raises ClientError.

@@ -6,7 +6,7 @@ everything is visible. Other users see their own requests, and the keys that the
 
 from bisect import bisect_right
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from http import HTTPStatus
 from typing import Final
 
@@ -18,8 +18,10 @@ from vard_http._api.v2.admin_access import TOKEN_HEADER, require_administrator, 
 from vard_http._monitoring.reports.v2_access import ReadAccess, read_access_for, store_path
 from vard_http._statemachine.mvcc.auth.auth_store import ROOT, AuthStore
 from vard_http._statemachine.mvcc.keys.key_index import KeyRange
-from vard_http._statemachine.v2 import Node
+from vard_http._statemachine.v2 import Directory, Node
 from vard_http._statemachine.v2.auth_model import ROOT as V2_ROOT
+from vard_http._statemachine.v2.snapshot import StoreSnapshot
+from vard_http._statemachine.v2.tree import find
 
 TOO_MANY_PASSWORDS: Final = "Too many passwords wait for a check"
 
@@ -127,21 +129,30 @@ def _readable_within(service: Service, name: str, whole: KeyRange) -> list[KeyRa
 
 @asynccontextmanager
 async def readable_v2_keys(
-    service: Service, request: Request, key: bytes
-) -> AsyncIterator[tuple[ReadAccess, bool]]:
-    """Yields the caller's access to a clean v2 path, and whether it may list hidden keys there.
+    service: Service, request: Request, key: bytes, turn: AbstractAsyncContextManager[None]
+) -> AsyncIterator[tuple[StoreSnapshot, ReadAccess, bool]]:
+    """Waits for `turn`, and yields the frozen store with the caller's access to a clean path in it.
 
-    Raises Rejected or StoreError. Like `readable_ranges`, it checks again at the end of the block.
+    It also yields whether the caller may list hidden keys there. Raises Rejected or StoreError.
+    Like `readable_ranges`, it checks again at the end of the block.
     """
-    rights = await _v2_rights(service, request, key)
-    yield rights
-    if await _v2_rights(service, request, key) != rights:
+    store = service.v2_api.store
+    # A caller without any access must not wait for a turn.
+    await _v2_rights(service, request, key, store.peek(store_path(key)))
+    async with turn:
+        state = store.freeze()
+        found = find(state.root, store_path(key))
+        rights = await _v2_rights(service, request, key, found)
+        yield state, *rights
+    if await _v2_rights(service, request, key, found) != rights:
         raise _permissions_changed()
 
 
-async def _v2_rights(service: Service, request: Request, key: bytes) -> tuple[ReadAccess, bool]:
+async def _v2_rights(
+    service: Service, request: Request, key: bytes, found: Node | Directory | None
+) -> tuple[ReadAccess, bool]:
     # The permission /shop/* covers all of the directory /shop, but not a key of that name.
-    is_file = isinstance(service.v2_api.store.peek(store_path(key)), Node)
+    is_file = isinstance(found, Node)
     path = key if is_file else key.rstrip(b"/") + b"/"
     access = await read_access_for(service, request, path, recursive=not is_file)
     if isinstance(access, Response):

@@ -173,9 +173,9 @@ class ReportEndpoints:
             raise Rejected(HTTPStatus.NOT_FOUND, "This member does not serve v2")
         await self._catch_up()
         query.prefix = clean_path(b"/" + query.prefix)
-        readable = readable_v2_keys(self._service, request, query.prefix)
-        async with readable as (access, with_hidden), self._scanning.hold(request.address):
-            state = self._service.v2_api.store.freeze()
+        turn = self._scanning.hold(request.address)
+        readable = readable_v2_keys(self._service, request, query.prefix, turn)
+        async with readable as (state, access, with_hidden):
             usage = V2UsageScan(state, query, access, with_hidden=with_hidden)
             await _run_with_pauses(usage.run())
         return usage.report()
