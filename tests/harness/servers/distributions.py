@@ -15,9 +15,9 @@ from tests.harness.paths import DOCS
 from tests.harness.servers.processes import Server
 
 _NOT_SOURCE = shutil.ignore_patterns(
-    *(".git", ".venv*", ".*cache", "__pycache__", ".hypothesis"),
-    *("build", "dist", "site", "*.egg-info", "*.vard"),
+    ".git", ".venv*", ".*cache", "__pycache__", ".hypothesis", "*.egg-info", "*.vard"
 )
+_TOP_LEVEL_OUTPUT = {"build", "dist", "site"}
 
 
 def build(source: Path, to: Path) -> tuple[Path, Path]:
@@ -26,8 +26,13 @@ def build(source: Path, to: Path) -> tuple[Path, Path]:
     It uses the running environment's setuptools, so nothing is downloaded. Raises
     CalledProcessError.
     """
+
+    def ignored(directory: str, names: list[str]) -> set[str]:
+        output = _TOP_LEVEL_OUTPUT if Path(directory) == source else set()
+        return _NOT_SOURCE(directory, names) | output
+
     copy = to / "source"
-    shutil.copytree(source, copy, ignore=_NOT_SOURCE)
+    shutil.copytree(source, copy, ignore=ignored)
     command = ("-m", "build", "--no-isolation", "--outdir", str(to), str(copy))
     _run(sys.executable, *command)
     (sdist,), (wheel,) = to.glob("*.tar.gz"), to.glob("*.whl")
