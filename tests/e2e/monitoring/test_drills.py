@@ -879,6 +879,7 @@ def test_a_member_is_listed_with_a_mistyped_peer_url(cluster, tmp_path):
 
 
 def test_a_configuration_lists_a_member_that_is_gone(cluster, tmp_path):
+    """tests/e2e/site/ follows the advice."""
     gone = next(member for member in cluster if member is not cluster.leader)
     id = json.loads(send(gone, "GET", "/ui/status")[1])["id"]
     drill = Drill([member for member in cluster if member is not gone], tmp_path)

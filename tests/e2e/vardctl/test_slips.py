@@ -99,7 +99,7 @@ COPIES = [
 NOT_WALKED = {"inspect", "dev", "gateway", "resize", "remove-member"}
 """These read or serve. `resize` has no input and no files, and follows no advertised URL.
 
-`remove-member` needs the cluster of a site, which this walk lacks.
+`remove-member` needs the cluster of a site, which tests/e2e/site/ has.
 """
 
 

@@ -1,4 +1,7 @@
-"""Tests `vard-http revoke` and `remove-member` by the files that they write."""
+"""Tests `vard-http revoke` and `remove-member` by the files that they write.
+
+tests/e2e/site/ runs them against a cluster.
+"""
 
 import contextlib
 import re

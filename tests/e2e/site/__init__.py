@@ -1,0 +1,1 @@
+"""Tests of the commands that change a site, against its running cluster."""
