@@ -3,8 +3,8 @@
 A wrong clock can be corrected, or its member be gone, long before somebody asks for a time. So the
 doubt is stored with each change. No clock is taken for the right one, as even most can be wrong.
 
-A TTL begins at a time that a majority of the clocks have not passed, and ends once a majority have
-reached its end. Two majorities share a clock, and on that clock the whole TTL has elapsed.
+A TTL begins at a time that a majority of the voters' clocks have not passed, and ends once a
+majority have reached its end. Two majorities share a clock, and on it the whole TTL has elapsed.
 """
 
 import asyncio
@@ -48,9 +48,9 @@ class PeerClocks:
         self._origins: dict[int, _Bounds] = {}
         self._agreed_low_ns, self._agreed_high_ns = _ANY
         """An origin within these bounds agrees with those of all peers."""
-        self._peer_count = 0
+        self._voting_peers: Collection[int] = ()
         self._majority_low_ns, self._majority_high_ns = _ANY
-        """Enough peers for a majority with this member may be at or before the first origin, and
+        """Enough voters for a majority with this member may be at or before the first origin, and
         enough at or after the second. If too few have answered, all of those are."""
         self._awaits_answers = False
 
@@ -106,9 +106,16 @@ class PeerClocks:
         """Lets no TTL end until `compared` is set, because this member's clock may be ahead."""
         self._awaits_answers = True
 
-    async def compare(self, peers: Collection[int], read: ReadClock, *, is_alone: bool) -> None:
+    async def compare(
+        self,
+        peers: Collection[int],
+        read: ReadClock,
+        *,
+        is_alone: bool,
+        learners: Collection[int] = (),
+    ) -> None:
         """Asks all `peers`. A member that `is_alone` is the only voter, and needs no answer."""
-        self._peer_count = len(peers)
+        self._voting_peers = [peer for peer in peers if peer not in learners]
         answered = await asyncio.gather(*(self._ask(peer, read) for peer in peers))
         # A silent peer stamps nothing. But while all are silent, the last result is the best.
         if any(answered) or is_alone:
@@ -133,8 +140,10 @@ class PeerClocks:
         lows_ns, highs_ns = zip(_ANY, *origins.values(), strict=True)
         self._agreed_low_ns = max(lows_ns) - MAX_DISORDER_NANOSECONDS
         self._agreed_high_ns = min(highs_ns) + MAX_DISORDER_NANOSECONDS
+        voting = [origins[peer] for peer in self._voting_peers if peer in origins]
+        lows_ns, highs_ns = zip(_ANY, *voting, strict=True)
         # Both lists begin with the infinity of `_ANY`, which applies if no peer is needed or known.
-        needed = min((self._peer_count + 1) // 2, len(origins))
+        needed = min((len(self._voting_peers) + 1) // 2, len(voting))
         self._majority_low_ns = sorted(lows_ns)[needed]
         self._majority_high_ns = sorted(highs_ns, reverse=True)[needed]
 

@@ -119,7 +119,9 @@ class ServerReplica(Replica[ServerMachine]):
         while True:
             peers = [member for member in self.cluster.members if member != self.me]
             is_alone = self.voters == (self.me,)
-            await self.peer_clocks.compare(peers, self.calls.read_clock, is_alone=is_alone)
+            await self.peer_clocks.compare(
+                peers, self.calls.read_clock, is_alone=is_alone, learners=self.learners
+            )
             await asyncio.sleep(peer_clocks.INTERVAL_SECONDS)
 
     @cached_property

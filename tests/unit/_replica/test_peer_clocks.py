@@ -21,7 +21,7 @@ class Member:
     def monotonic(self):
         return self.seconds
 
-    async def compare(self, *errors, is_alone=False):
+    async def compare(self, *errors, is_alone=False, learners=()):
         async def read(peer):
             error = errors[peer]
             if error is None:
@@ -29,7 +29,7 @@ class Member:
             seconds = int(EPOCH_SECONDS + self.seconds + error)  # 0.14 tells no more.
             return seconds * SECOND, (seconds + 1) * SECOND
 
-        await self.clocks.compare(range(len(errors)), read, is_alone=is_alone)
+        await self.clocks.compare(range(len(errors)), read, is_alone=is_alone, learners=learners)
         self.seconds += 3
 
     def doubt(self, own_error=0):
@@ -91,7 +91,7 @@ async def test_the_only_voter_keeps_trusting_its_clock_until_an_added_one_answer
     assert member.doubt() == 1024
 
 
-async def view_of(member, errors, silent):
+async def view_of(member, errors, silent, learners=()):
     """Returns the PeerClocks of the member at this position of `errors`, and its time."""
     clock = Member()
     times_ns = [(EPOCH_SECONDS + error) * SECOND for error in errors]
@@ -100,7 +100,7 @@ async def view_of(member, errors, silent):
         return None if peer in silent else (times_ns[peer], times_ns[peer])
 
     peers = [peer for peer in range(len(errors)) if peer != member]
-    await clock.clocks.compare(peers, read, is_alone=False)
+    await clock.clocks.compare(peers, read, is_alone=False, learners=learners)
     return clock.clocks, times_ns[member]
 
 
@@ -118,6 +118,25 @@ async def test_no_ttl_begins_before_a_time_that_any_leader_takes_for_reached(siz
     earliest_start_ns = min(clocks.start_of_ttl(now_ns) for clocks, now_ns in views)
     latest_expiry_ns = max(clocks.stamp_expiry(now_ns) for clocks, now_ns in views)
     assert latest_expiry_ns < earliest_start_ns + SECOND // 1000  # A doubt adds less than that.
+
+
+@pytest.mark.parametrize("error", [-3600, 3600])
+@pytest.mark.parametrize("voter_errors", [(), (0, None)])
+async def test_the_clock_of_a_learner_moves_no_ttl(error, voter_errors):
+    member = Member()
+    await member.compare(error, *voter_errors, is_alone=not voter_errors, learners=[0])
+    now_ns = EPOCH_SECONDS * SECOND + int(member.seconds * SECOND)
+    assert member.clocks.start_of_ttl(now_ns) == now_ns
+    assert member.clocks.stamp_expiry(now_ns) >= now_ns
+    assert member.doubt() == 4096
+
+
+@pytest.mark.parametrize("voter_count", range(1, 6))
+async def test_a_slow_learner_begins_no_ttl_before_the_time_of_a_fast_leader(voter_count):
+    errors = range(0, 10 * (voter_count + 1), 10)
+    learner, learner_ns = await view_of(0, errors, (), learners=[0])
+    leader, leader_ns = await view_of(voter_count, errors, (), learners=[0])
+    assert leader.stamp_expiry(leader_ns) < learner.start_of_ttl(learner_ns) + SECOND // 1000
 
 
 async def test_clocks_that_agree_move_no_ttl():
