@@ -11,7 +11,7 @@ or rejected, unread HTTP/2 streams are reset, and then the connections of stalle
 closed. A client that keeps sending and reading is disconnected only if that has not freed enough.
 
 The large response to an executed v2 write waits only while both of the first two rows apply, and
-then ahead of all reads.
+then ahead of all reads. The addresses take turns.
 
 Reclaimable memory, which its owner can free at any time, counts only towards the last row.
 
@@ -118,7 +118,8 @@ class MemoryBudget:
         self._closing_bytes = 0
         self._usage: dict[Abortable, _Usage] = {}
         self._waiting: OrderedDict[Callable[[], object], None] = OrderedDict()
-        self._waiting_writes: deque[Callable[[], object]] = deque()
+        self._waiting_writes: dict[str, deque[Callable[[], object]]] = {}
+        """Has a queue for each address, in the order of their turns."""
         self._last_wakeup = 0.0
         """Records when a waiter was last woken, or when the first one started to wait."""
         self._waking = False
@@ -189,10 +190,10 @@ class MemoryBudget:
         self._waiting[wake] = None
         self._wake_soon()
 
-    def when_write_may_respond(self, wake: Callable[[], object]) -> None:
+    def when_write_may_respond(self, wake: Callable[[], object], address: str) -> None:
         """Calls `wake` ahead of all reads, and during a congestion too unless memory is short."""
         self._start_waiting()
-        self._waiting_writes.append(wake)
+        self._waiting_writes.setdefault(address, deque()).append(wake)
         self._wake_soon()
 
     def _start_waiting(self) -> None:
@@ -319,10 +320,23 @@ class MemoryBudget:
         if self._waiting or self._waiting_writes:
             self._wake_soon()
 
+    def _next_writer(self) -> str | None:
+        """Returns the address whose write may respond now, if there is one.
+
+        A spared client may go on writing large values. If its responses waited, the values that
+        they show would pile up.
+        """
+        if not (self.congested and self.under_pressure):
+            return next(iter(self._waiting_writes), None)
+        for address in self._waiting_writes:
+            if address and self._by_address[address] < self.limit // _LIGHT_DIVISOR:
+                return address if self.spares(address) else None
+        return None
+
     @property
     def _may_wake(self) -> bool:
         if self._waiting_writes:
-            return not (self.congested and self.under_pressure)
+            return self._next_writer() is not None
         return bool(self._waiting) and not self.congested
 
     def _wake_soon(self) -> None:
@@ -333,12 +347,20 @@ class MemoryBudget:
     def _wake(self) -> None:
         """Wakes a single waiter, because its response may cause congestion again."""
         self._waking = False
-        if self._may_wake:
+        if not self._may_wake:
+            return
+        if not (self.congested and self.under_pressure):  # A spared client's turn frees nothing.
             self._last_wakeup = asyncio.get_running_loop().time()
-            writes = self._waiting_writes
-            wake = writes.popleft() if writes else self._waiting.popitem(last=False)[0]
-            wake()
-            self._wake_soon()
+        address = self._next_writer()
+        if address is None:
+            wake, _ = self._waiting.popitem(last=False)
+        else:
+            writes = self._waiting_writes.pop(address)
+            wake = writes.popleft()
+            if writes:
+                self._waiting_writes[address] = writes
+        wake()
+        self._wake_soon()
 
     def _reset_unread_streams(self) -> None:
         """Resets the largest ones until the backlog is well below the point of congestion."""

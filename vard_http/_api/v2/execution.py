@@ -295,7 +295,7 @@ class KeysService:
             if request.caller is not None and (ticket := request.caller.ticket) is not None:
                 ticket.release()  # Its deadline would report an applied write as timed out.
             respond = partial(self._respond_with_outcome, method_label, request, brief, outcome)
-            self.memory.when_write_may_respond(respond)
+            self.memory.when_write_may_respond(respond, request.address)
         else:
             self._respond_with_outcome(method_label, request, brief, outcome)
 

@@ -240,6 +240,39 @@ async def test_the_large_response_to_a_write_waits_only_while_memory_is_short(
     assert not reader.transport.written
 
 
+@pytest.mark.parametrize("is_spared", [True, False])
+async def test_the_response_to_a_write_does_not_wait_for_the_backlog_of_another_address(
+    service: Service, handler: ClientHandler, is_spared: bool
+) -> None:
+    """A spared client may go on writing large values, so its responses must not pile up."""
+    memory = service.memory
+    memory.shares.is_enabled = is_spared
+    store = service.v2_api.store
+    value = b"v" * (WRITE_SLICE_BYTES // 2)
+    unread = Reservation()
+    memory.reserve(unread, memory.limit * 3 // 4, None, address="192.0.2.1")
+    clients = []
+    for number, address in enumerate(["192.0.2.1"] * 3 + ["192.0.2.2"]):
+        key = b"/1/%d" % number
+        store.set(key, value, now=1)
+        clients.append(client := Client(handler))
+        client.connection.address = address
+        client.send(request_bytes("DELETE", f"/v2/keys/{number}"))
+        await until(lambda key=key: not store.peek(key))
+        await service.replica.requests.read_barrier()
+    if not is_spared:
+        memory.release(unread)
+    for _ in range(20):
+        if clients[-1].transport.written:
+            break
+        await asyncio.sleep(0)
+    assert value in clients[-1].transport.written
+    assert not clients[-2].transport.written
+    memory.release(unread)
+    for client in clients:
+        assert value in (await client.responses("DELETE"))[0].body
+
+
 async def test_an_applied_write_cannot_time_out_while_its_response_waits(
     service: Service, client: Client
 ) -> None:
