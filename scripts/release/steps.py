@@ -148,7 +148,7 @@ STEPS: Final = (
             Part(_make("endurance", "--site bare"), _missing_for_memory_limit),
             Part(_make("endurance", "--site secure")),
         ],
-        (*MANUAL, CHART, *_tests_except("tests/e2e/endurance", "tests/e2e/faults"), "loadtest"),
+        (*MANUAL, CHART, *_tests_except("tests/e2e/endurance", "tests/e2e/faults")),
         shares_machine=True,
     ),
     _kubernetes_step("pods", isolation.SCENARIOS),
@@ -204,7 +204,7 @@ STEPS: Final = (
     Step(
         "faults",
         [Part(_make("faults", "--nodes 5 --seconds 120"))],
-        (*MANUAL, CHART, *_tests_except("tests/e2e/faults"), "loadtest"),
+        (*MANUAL, CHART, *_tests_except("tests/e2e/faults")),
         shares_machine=True,
     ),
     Step(
