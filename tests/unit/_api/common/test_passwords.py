@@ -199,7 +199,7 @@ async def test_the_cache_is_bounded(
     [
         (b"x" * 72, b"x" * 100, True),
         (b"x" * 72, b"x" * 71, False),
-        (b"", b"", True),
+        (b"", b"", False),
         (b"a\x00b", b"a\x00b", True),
         (b"a\x00b", b"a\x00c", False),
         (b"\xff\xfe", b"\xff\xfe", True),
