@@ -70,6 +70,10 @@ class Caller(Protocol):
         """Returns whether the client can no longer receive the response."""
 
 
+def _refuse_second_response(_: Response) -> None:
+    raise RuntimeError("the response has already begun")
+
+
 class MeteredRequest(msgspec.Struct):
     """Follows one request to its response. Times are monotonic seconds, or 0 if not reached."""
 
@@ -115,7 +119,9 @@ class MeteredRequest(msgspec.Struct):
     def begin_stream(self, response: Response, durations: Histogram) -> None:
         """Starts a successful streamed response. `end_stream` counts the request."""
         durations.observe(clocks.monotonic() - (self.authorized_at or self._received_at))
-        self._respond(response)
+        # The response refers to this request, and the callback may keep it, which would be a cycle.
+        respond, self._respond = self._respond, _refuse_second_response
+        respond(response)
 
     def end_stream(self, began_at: float, body_bytes: int) -> None:
         """Counts a request whose response was streamed from the time `began_at` on."""
