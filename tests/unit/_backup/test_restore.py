@@ -100,6 +100,13 @@ def test_an_empty_volume_is_filled_in_place(snapshot):
     assert v3_state(volume)[2] == 3
 
 
+def test_a_script_that_moves_member_out_of_a_restored_directory_fails(snapshot):
+    """With the file that stops etcd, it would succeed without the data."""
+    run("snapshot", "restore", snapshot, "--data-dir", "restored")
+    with pytest.raises(FileNotFoundError):
+        Path("restored/member").rename("member")
+
+
 def test_a_restore_leaves_the_files_of_a_running_one_alone(snapshot):
     volume = Path("volume")
     volume.mkdir()
