@@ -61,7 +61,7 @@ from vard_http._server.ports import (
     log_ui,
 )
 from vard_http._server.process import max_connections
-from vard_http._server.restored_counters import raise_restored_counters
+from vard_http._server.restored_counters import raise_restored_counters, raise_revision_after_alarm
 from vard_http._server.starting import add_gates
 from vard_http._server.v2_data import agree_on_v2_data
 from vard_http._standby.service import StandbyService
@@ -484,6 +484,7 @@ class Member:
 
     async def _prepare_for_clients(self) -> None:
         await _wait_until_ready(self.replica, self.config, self._v2_on_v3)
+        self.spawn(raise_revision_after_alarm(self.replica))
         if self.config.auto_resize:
             await become_voter(self.replica)
         if self._root_password:

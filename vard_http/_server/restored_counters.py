@@ -9,6 +9,7 @@ import asyncio
 from functools import partial
 from typing import Final
 
+from vard_http._protobuf.messages import AlarmType
 from vard_http._replica import ReplicaError, ServerReplica, await_callback
 from vard_http._statemachine import ApplierCommand, bump
 from vard_http._statemachine.members import RESTORED_COUNTER_PATH
@@ -23,7 +24,7 @@ RETRY_SECONDS: Final = 0.05
 
 
 async def raise_restored_counters(replica: ServerReplica) -> None:
-    """Returns once the counters are raised, or at once if no restore has asked for that."""
+    """Raises the counters if a restore has asked for that, but no revision that an alarm holds."""
     if isinstance(_next_step(replica), CompareAndSwap):
         await asyncio.sleep(1)  # The restore may have put the counters a second ahead of the clock.
     while (command := _next_step(replica)) is not None:
@@ -40,6 +41,17 @@ async def raise_restored_counters(replica: ServerReplica) -> None:
             )
 
 
+async def raise_revision_after_alarm(replica: ServerReplica) -> None:
+    """Raises a restored revision once no CORRUPT alarm holds it, and returns when none is pending.
+
+    A bump normally follows the entry that disarms the alarm. But a crash can lose it, and a member
+    of 0.14 proposes none.
+    """
+    while bump.pending_revision(replica.store, replica.mvcc):
+        await asyncio.sleep(RETRY_SECONDS)
+        await raise_restored_counters(replica)
+
+
 def _next_step(replica: ServerReplica) -> Command | ApplierCommand | None:
     """Returns the command that is due. Each has no effect if it is applied late or twice."""
     node = replica.store.peek(RESTORED_COUNTER_PATH)
@@ -53,6 +65,8 @@ def _next_step(replica: ServerReplica) -> Command | ApplierCommand | None:
         value = b"%d" % bump.counter_after_restore(highest, median_ns, int(stored))
         return CompareAndSwap(now_ns, RESTORED_COUNTER_PATH, value, prev_index=node.modified)
     counter = int(stored)
-    if replica.store.index >= counter:
-        return None
-    return ApplierCommand(KIND_BUMP, bump.encode(bump.Bump(counter, counter)))
+    is_frozen = replica.mvcc.alarms.has(AlarmType.CORRUPT)
+    is_revision_due = not is_frozen and bump.pending_revision(replica.store, replica.mvcc)
+    if replica.store.index < counter or is_revision_due:
+        return ApplierCommand(KIND_BUMP, bump.encode(bump.Bump(counter, counter)))
+    return None

@@ -11,6 +11,7 @@ import msgspec
 
 from vard_http._statemachine.members import RESTORED_COUNTER_PATH
 from vard_http._statemachine.mvcc.log.apply import KIND_BUMP, V3Applier
+from vard_http._statemachine.mvcc.store import MvccStore
 from vard_http._statemachine.v2 import Node, Store
 
 MAX_COUNTER: Final = (1 << 63) - (1 << 48)
@@ -68,11 +69,15 @@ def counter_after_restore(highest: int, now_ns: int, offset: int = 0) -> int:
     return min(by_clock if by_clock > highest else highest + DEFAULT_BUMP, MAX_COUNTER)
 
 
-def restored_counter(store: Store) -> int:
-    """Returns the value at which a restored cluster's counters continue, or 0 if none is chosen."""
-    node = store.peek(RESTORED_COUNTER_PATH)
+def pending_revision(v2: Store, v3: MvccStore) -> int:
+    """Returns the value to which a restored cluster has yet to raise its revision, or 0.
+
+    A cluster that has since become a standby has its source's revisions.
+    """
+    node = v2.peek(RESTORED_COUNTER_PATH)
     value = (node.value or b"") if isinstance(node, Node) else b""
-    return int(value) if value.isdigit() else 0
+    counter = int(value) if value.isdigit() else 0
+    return counter if counter > v3.revisions.revision and v3.standby is None else 0
 
 
 class BumpApplier:

@@ -286,14 +286,13 @@ class Proposer:
         """Repeats the bump of a restore, if a CORRUPT alarm has kept it from raising the revision.
 
         The entry directly follows the one that disarms the alarm, so it precedes the first write.
-        It has no effect while another such alarm remains.
+        It has no effect while another such alarm remains. If it is lost,
+        `_server/restored_counters.py` proposes it again.
         """
         replica = self._replica
-        counter = bump.restored_counter(replica.store)
-        store = replica.mvcc
-        is_frozen = store.alarms.has(pb.AlarmType.CORRUPT) and store.standby is None
-        if is_frozen and store.revisions.revision < counter and self._supports(KIND_BUMP):
-            command = ApplierCommand(KIND_BUMP, bump.encode(bump.Bump(revision=counter)))
+        revision = bump.pending_revision(replica.store, replica.mvcc)
+        if revision and self._supports(KIND_BUMP):
+            command = ApplierCommand(KIND_BUMP, bump.encode(bump.Bump(revision=revision)))
             replica.proposals.propose(command, lambda outcome: None)
 
     def _would_miss_hand_back(self, request: Message) -> bool:
