@@ -199,3 +199,16 @@ async def test_a_stream_drops_the_watcher_of_a_client_that_does_not_read(kind, a
         assert store.watchers == 0
         assert len((await stream.read()).splitlines()) == written
         await until(lambda: memory.used_bytes == 0)
+
+
+@every_server
+async def test_an_unread_response_delays_others_and_may_exceed_the_budget(kind, aiohttp_client):
+    """Only memory that waits for a client delays large responses, and marks it as stalled."""
+    async with serving(kind, aiohttp_client, max_client_buffer_bytes=16 << 20) as api:
+        memory = api.member.memory
+        value = "v" * 2 * memory.limit
+        api.member.service.v2_api.store.set(b"/1/k", value.encode(), now=1)
+        response = await api.request("DELETE", KEY)
+        assert memory.congested
+        assert (await response.json())["prevNode"]["value"] == value
+        await until(lambda: memory.used_bytes == 0)

@@ -1,8 +1,9 @@
 """`MountedExchange`, which responds to one request through one of aiohttp's servers."""
 
 import asyncio
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from dataclasses import dataclass
+from functools import partial
 
 import msgspec
 from aiohttp import web
@@ -11,6 +12,7 @@ from vard_http._api.aiohttp_app.body_writer import StreamedBody
 from vard_http._api.aiohttp_app.conversion import stream_response_of
 from vard_http._api.aiohttp_app.exchange import Exchange
 from vard_http._api.aiohttp_app.internals import LazyResponse, source_of
+from vard_http._api.aiohttp_app.mounted.reservations import RequestReservation
 from vard_http._api.aiohttp_app.mounted.websocket import serve_websocket
 from vard_http._api.common.request import Request, Response
 from vard_http._api.common.route_table import Route
@@ -75,16 +77,21 @@ class MountedExchange(Exchange, eq=False):
             return response
         if request.method == "HEAD":
             return stream_response_of(source, self.cors)
-        self.hold(len(source.body))
-        try:
-            sliced = msgspec.structs.replace(source, lines=_slices(source.body))
-            return await self.respond(request, sliced)
-        except BaseException:
-            self.abort()
-            raise
+        memory = self.service.memory
+        with RequestReservation(request, memory) as reservation:
+            # The body waits for the client, so it delays further ones, and shows a stalled client.
+            record_progress = partial(reservation.update, memory.counted_bytes(len(source.body)))
+            record_progress()
+            sliced = msgspec.structs.replace(source, lines=_slices(source.body, record_progress))
+            try:
+                return await self.respond(request, sliced)
+            except BaseException:
+                self.abort()
+                raise
 
 
-async def _slices(body: bytes | bytearray) -> AsyncIterator[bytes]:
+async def _slices(body: bytes | bytearray, on_sent: Callable[[], None]) -> AsyncIterator[bytes]:
     for start in range(0, len(body), WRITE_SLICE_BYTES):
         yield bytes(body[start : start + WRITE_SLICE_BYTES])
+        on_sent()
         await asyncio.sleep(0)
