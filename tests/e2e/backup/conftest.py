@@ -15,6 +15,7 @@ def short_intervals(monkeypatch):
     monkeypatch.setattr(shipper, "SHIP_INTERVAL_SECONDS", 0.05)
     monkeypatch.setattr(service, "POLL_SECONDS", 0.02)
     monkeypatch.setattr(shipper, "AUDIT_INTERVAL_SECONDS", 0.2)
+    monkeypatch.setattr(service, "FORK_NOTICE_SECONDS", 0)
     monkeypatch.setattr(audit, "_SECONDS_PER_PIECE", 0)
 
 

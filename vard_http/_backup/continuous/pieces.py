@@ -79,8 +79,12 @@ class Piece(msgspec.Struct, frozen=True, kw_only=True):
         return self.stem + _SUFFIXES[self.kind] + (encryption.SUFFIX if self.is_encrypted else "")
 
 
+def timeline_prefix(cluster_id: int, timeline: int) -> str:
+    return f"{cluster_id:x}-{timeline:x}-"
+
+
 def name_prefix(cluster_id: int, timeline: int, kind: str) -> str:
-    return f"{cluster_id:x}-{timeline:x}-{kind}-"
+    return f"{timeline_prefix(cluster_id, timeline)}{kind}-"
 
 
 def format_index(index: int) -> str:

@@ -30,6 +30,12 @@ POLL_SECONDS: Final = 0.1
 STOP_TIMEOUT_SECONDS: Final = 10.0
 """A member that stops waits this long for its last upload. systemd and Kubernetes allow 30."""
 
+FORK_NOTICE_SECONDS: Final = 600.0
+"""A member that has started lets nothing expire for this long, or for one interval if that is less.
+
+It may be part of a clone, whose idle original begins a fork only after its next audit.
+"""
+
 _AUDIT_GRACE_SECONDS: Final = 120.0
 """The result of an audit ceases to count when the next is this late, as on a hanging NFS mount."""
 
@@ -65,6 +71,7 @@ class ContinuousBackup:
         )
         self._audit = Audit(replica.clock, destination.location)
         self._room = Room(replica, destination.location, self._status, schedule.keep, self._free)
+        self._may_expire = asyncio.Event()
         self._shipped = (0, 0)
         """The time and the fingerprint of the last progress."""
         self._current_at = 0.0
@@ -75,6 +82,7 @@ class ContinuousBackup:
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self._replica.while_leading(self._ship))
             tasks.create_task(self._audit_while_following())
+            tasks.create_task(self._allow_expiry())
             # A member with a full disk cannot lead, so followers make room too.
             tasks.create_task(self._room.run())
             while True:
@@ -149,6 +157,12 @@ class ContinuousBackup:
             else:
                 self._status.record_success(ACTIVITY)
 
+    async def _allow_expiry(self) -> None:
+        await self._replica.incarnation_guard.settled.wait()
+        interval_seconds = self._schedule.interval_ns / NANOSECONDS_PER_SECOND
+        await asyncio.sleep(min(FORK_NOTICE_SECONDS, interval_seconds))
+        self._may_expire.set()
+
     async def _ship(self) -> None:
         await self._replica.incarnation_guard.settled.wait()
         try:
@@ -161,9 +175,11 @@ class ContinuousBackup:
                 self._origin,
                 self._audit,
                 self._room,
+                self._may_expire,
             ).run()
         finally:
             self._status.forget_all_but(ACTIVITY)
+            self._status.foreign_files = 0
 
     def _free(self, size: int) -> Freed:
         """Deletes the oldest files of this cluster's timeline. Blocks."""

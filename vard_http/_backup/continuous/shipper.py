@@ -15,7 +15,13 @@ from msgspec.structs import replace
 from vard_http._backup.continuous.audit import ACTIVITY, Audit, AuditResult
 from vard_http._backup.continuous.backlog import Backlog
 from vard_http._backup.continuous.observer import Moment, Version, observe
-from vard_http._backup.continuous.pieces import FULL, SEGMENT, Piece, entry_checksum
+from vard_http._backup.continuous.pieces import (
+    FULL,
+    SEGMENT,
+    Piece,
+    entry_checksum,
+    timeline_prefix,
+)
 from vard_http._backup.continuous.segment import VERSION, SegmentHeader, write_segment
 from vard_http._backup.continuous.timeline import TimelineFiles
 from vard_http._backup.endpoint import backup_parts
@@ -84,11 +90,12 @@ class Shipper:
         origin: Origin,
         audit: Audit,
         room: Room | None,
+        may_expire: asyncio.Event,
     ) -> None:
         """Starts from the replicated progress.
 
         The replica must be a leader that has applied the entries of all earlier terms. Without a
-        `room`, no backup is deleted for lack of space.
+        `room`, no backup is deleted for lack of space. None expires before `may_expire` is set.
         """
         self._replica = replica
         self._clock = replica.clock
@@ -102,6 +109,7 @@ class Shipper:
         )
         self._destination = destination._replace(location=self._room.location)
         self._schedule = schedule
+        self._may_expire = may_expire
         self._status = status
         self._origin = origin
         self._replicated = replica.machine.backup
@@ -115,6 +123,7 @@ class Shipper:
         self._compared: set[Piece] = set()
         """These pieces are known not to contradict the log."""
         self._children: set[int] = set()
+        self._forks: set[Piece] = set()
         self._is_full_wanted = False
         self._next_full_attempt = 0.0
         interval_seconds = schedule.interval_ns / NANOSECONDS_PER_SECOND
@@ -135,7 +144,7 @@ class Shipper:
             tasks.create_task(self._ship_forever())
             tasks.create_task(self._repeat("backup", self._back_up_if_due))
             tasks.create_task(self._audit_forever())
-            tasks.create_task(self._repeat("deleting old backups", self._prune))
+            tasks.create_task(self._prune_forever())
 
     async def _attempt(self, activity: str, step: Callable[[], Awaitable[None]]) -> bool:
         try:
@@ -196,6 +205,11 @@ class Shipper:
         self._observe()
         listed = set(pieces)
         if any(map(self._contradicts, listed - self._compared)):
+            log.warning(
+                "the backup has changes that this cluster has not: another copy of the cluster has"
+                " written them, or its disks have gone back to an earlier state",
+                directory=self._destination.location.path(),
+            )
             return True
         self._compared = listed
         return False
@@ -224,8 +238,14 @@ class Shipper:
             self._start_timeline(self._clock.time_ns())
         elif full == self._full:
             self._repair(result)
+        progress = self._progress
+        files = TimelineFiles(
+            self._destination.location, progress.cluster_id, progress.timeline, result.listing
+        )
+        children = await threads.in_thread(files.children)
+        self._report_forks(set(files.forks_among(children)))
         if result.route:
-            await self._outlast_children(result)
+            self._outlast_children(children, result.route[-1])
         self._has_audited = True
 
     def _repair(self, result: AuditResult) -> None:
@@ -248,15 +268,23 @@ class Shipper:
         self._full = None
         self._start_chain(result.problem)
 
-    async def _outlast_children(self, result: AuditResult) -> None:
+    def _report_forks(self, forks: set[Piece]) -> None:
+        for fork in forks - self._forks:
+            pattern = timeline_prefix(fork.cluster_id, fork.timeline) + "*"
+            log.error(
+                "no backup expires, because another copy of this cluster has written some",
+                path=self._destination.location.path(pattern),
+            )
+        if self._forks - forks:
+            self._pruned_for = None
+        self._forks = forks
+        self._status.foreign_files = len(forks)
+
+    def _outlast_children(self, children: Iterable[Piece], last: Piece) -> None:
         """Shows that an idle cluster goes on, or a restore would take a drill for its successor."""
-        last = result.route[-1]
         if self._clock.time_ns() - last.time_ns < SHIP_INTERVAL_SECONDS * NANOSECONDS_PER_SECOND:
             return
-        files = TimelineFiles(
-            self._destination.location, last.cluster_id, last.timeline, result.listing
-        )
-        for child in await threads.in_thread(files.children):
+        for child in children:
             if child.timeline not in self._children and child.time_ns >= last.time_ns:
                 self._children.add(child.timeline)
                 self._shipped_version = None
@@ -399,6 +427,10 @@ class Shipper:
         for part in parts:
             self._next_full_attempt += len(part) / _RETRY_BYTES_PER_SECOND
             yield part
+
+    async def _prune_forever(self) -> None:
+        await self._may_expire.wait()
+        await self._repeat("deleting old backups", self._prune)
 
     async def _prune(self) -> None:
         full = self._full

@@ -11,6 +11,7 @@ from vard_http._backup.continuous.pieces import (
     name_prefix,
     parse_piece,
 )
+from vard_http._backup.incarnation_tag import tag_of_timeline
 from vard_http._backup.locations.location import Location, StoredFile
 from vard_http._backup.scheduled.retention import count_expired
 from vard_http._backup.scheduled.room import Freed
@@ -30,6 +31,7 @@ class TimelineFiles:
         """
         self._location = location
         self._listing = listing
+        self._cluster_id = cluster_id
         self._timeline = timeline
         self._prefixes = {kind: name_prefix(cluster_id, timeline, kind) for kind in (FULL, SEGMENT)}
 
@@ -49,43 +51,52 @@ class TimelineFiles:
     ) -> None:
         """Deletes the expired full backups, and the segments that lead beyond no other.
 
-        Those that cannot be checked, as in an archive, expire like the intact ones.
+        Those that cannot be checked, as in an archive, expire like the intact ones. Nothing expires
+        while the timeline has a fork.
         """
         fulls = dict(self.stored(FULL))
         intact = [piece for piece, file in fulls.items() if is_intact(piece, file)]
         if not intact:
             return
         counted = [piece for piece, file in fulls.items() if not is_damaged(piece, file)]
-        if len(counted) >= keep:
+        if len(counted) >= keep and not self.forks_among(self.children()):
             expired = count_expired([piece.time_ns for piece in counted], keep, interval_ns)
-            self._delete_before(counted[min(expired, counted.index(intact[-1]))], fulls)
+            self._delete_before(
+                counted[min(expired, counted.index(intact[-1]))], fulls, self._list(SEGMENT)
+            )
 
     def free(self, size: int, is_intact: Callable[[Piece, StoredFile], bool]) -> Freed:
-        """Deletes the oldest files until `size` bytes are freed, up to the newest intact backup."""
+        """Deletes the oldest files until `size` bytes are freed, up to the newest intact backup.
+
+        It keeps the files from before a fork.
+        """
         stored = dict(self.stored(FULL))
-        fulls = list(stored)
+        forked_ns = max((fork.time_ns for fork in self.forks_among(self.children())), default=0)
+        fulls = [piece for piece in stored if piece.time_ns > forked_ns]
         if len(fulls) < 2:
-            return Freed(0, len(fulls), 0)
-        segments = list(self._list(SEGMENT))
+            return Freed(0, len(stored), 0)
+        segments = [piece for piece in self._list(SEGMENT) if piece.time_ns > forked_ns]
 
         def bytes_before(full: Piece) -> int:
             unneeded = (piece for piece in segments if piece.index <= full.index)
             return sum(piece.size for piece in (*fulls[: fulls.index(full)], *unneeded))
 
         if size <= 0:
-            return Freed(0, len(fulls), bytes_before(fulls[-1]))
+            return Freed(0, len(stored), bytes_before(fulls[-1]))
         newest = next((each for each in reversed(fulls) if is_intact(each, stored[each])), fulls[0])
         if newest == fulls[0]:
-            return Freed(0, len(fulls), 0)
+            return Freed(0, len(stored), 0)
         oldest = next(each for each in fulls[1:] if each == newest or bytes_before(each) >= size)
-        self._delete_before(oldest, fulls)
+        self._delete_before(oldest, fulls, segments)
         deleted = fulls.index(oldest)
-        return Freed(deleted, len(fulls) - deleted, bytes_before(newest) - bytes_before(oldest))
+        return Freed(deleted, len(stored) - deleted, bytes_before(newest) - bytes_before(oldest))
 
-    def _delete_before(self, oldest: Piece, fulls: Iterable[Piece]) -> None:
+    def _delete_before(
+        self, oldest: Piece, fulls: Iterable[Piece], segments: Iterable[Piece]
+    ) -> None:
         # In this order, an interruption leaves no full backup that lacks its segments.
         self._location.delete(piece.name for piece in takewhile(lambda each: each != oldest, fulls))
-        unneeded = takewhile(lambda piece: piece.index <= oldest.index, self._list(SEGMENT))
+        unneeded = takewhile(lambda piece: piece.index <= oldest.index, segments)
         self._location.delete([piece.name for piece in unneeded])
 
     def discard_unfinished(self, kind: str) -> None:
@@ -100,6 +111,20 @@ class TimelineFiles:
             # "~" sorts after the digits, so the next listing skips the rest of that timeline.
             after = name_prefix(first.cluster_id, first.timeline, SEGMENT) + "~"
         return [piece for piece in firsts if piece.parent == self._timeline]
+
+    def forks_among(self, children: Iterable[Piece]) -> list[Piece]:
+        """Returns those of `children` whose cluster still needs the files of this timeline.
+
+        A *fork* is a child of the same incarnation, so another copy of this cluster has begun it.
+        Either copy may be the original. The other one needs the states from before the fork until
+        its own retention has deleted its first full backup.
+        """
+        own = (self._cluster_id, tag_of_timeline(self._timeline))
+        return [
+            child
+            for child in children
+            if child.is_first and (child.cluster_id, tag_of_timeline(child.timeline)) == own
+        ]
 
     def stored(self, kind: str, first_index: int = 0) -> Iterator[tuple[Piece, StoredFile]]:
         prefix = self._prefixes[kind]

@@ -3,17 +3,21 @@
 import asyncio
 import os
 import shutil
+from functools import partial
 from itertools import combinations, product
 from typing import NamedTuple
+from unittest import mock
 
 from tests.simulated.simulator.durability import require
 from tests.simulated.simulator.members.commands import new_path, run_command
 from tests.simulated.simulator.members.scenarios.locations import (
+    foreign_files,
+    nearly_full_disk,
     until_age,
 )
 from tests.simulated.simulator.members.scenarios.scenario import BackupScenario
-from tests.simulated.simulator.members.scenarios.timelines import Recording, pieces_in
-from tests.simulated.simulator.members.script import suite
+from tests.simulated.simulator.members.scenarios.timelines import Recording, fulls_in, pieces_in
+from tests.simulated.simulator.members.script import suite, until
 from tests.simulated.simulator.system.disk import read_image, write_image
 from vard_http._backup.archive_content import read_backup
 from vard_http._backup.errors import TransferError
@@ -274,6 +278,107 @@ async def _has_a_clone(cluster, locations, rng):
     require(recording.data in restorable, "good_backups_restore", restorable)
 
 
+async def _back_up_writes(cluster, host, count):
+    """With an interval of one second, each write gets a full backup."""
+    for _ in range(count):
+        await cluster.write(host)
+        await asyncio.sleep(2.5)
+    await until_age(host)
+
+
+async def _idle_original(cluster, location):
+    """Returns its recording, after full backups that span more than `_NOTICE_SECONDS`."""
+    recording = Recording(cluster)
+    host = recording.host
+    host.boot(backup_continuous=True, backup_interval="1s", backup_keep=100, **location.flags)
+    await host.serves()
+    for _ in range(6):
+        await recording.write(3)
+        await asyncio.sleep(2.5)
+    await until_age(host)
+    return recording
+
+
+def _require_kept(paths, location):
+    lost = sorted(set(paths) - set(location.paths))
+    require(not lost, "backups_are_kept", lost)
+
+
+async def _clone_keeps_the_timeline(cluster, locations, rng):
+    """The original is idle, so it is the one that begins a fork. The clone has a low limit."""
+    location = locations.new()
+    recording = await _idle_original(cluster, location)
+    paths = location.paths
+    first = fulls_in(location)[0]
+    clone = cluster.clone(recording.host, backup_keep=1, backup_interval=f"{_NOTICE_SECONDS}s")
+    with mock.patch("vard_http._backup.continuous.service.FORK_NOTICE_SECONDS", _NOTICE_SECONDS):
+        clone.boot(recording.host.image)
+        await clone.serves()
+        await _back_up_writes(cluster, clone, 10)
+    _require_kept(paths, location)
+    await recording.host.warns("the backup has changes that this cluster has not")
+    await clone.warns("no backup expires")
+    counts = [await foreign_files(host) for host in (recording.host, clone)]
+    require(counts == [0, 1], "damage_is_noticed", counts)
+
+    def own_fulls():
+        fulls = (each for each in fulls_in(location) if each.timeline == first.timeline)
+        return [each for each in fulls if location.directory / each.name not in paths]
+
+    before = own_fulls()
+    recording.host.stop()
+    with nearly_full_disk():
+        await until(lambda: len(own_fulls()) < len(before), "backups_expire")
+        await asyncio.sleep(_NOTICE_SECONDS)
+    _require_kept(paths, location)
+    for state in recording.states[1:]:
+        label = f"{first.cluster_id:x}-{first.timeline:x}"
+        location.require(state.data, revision=state.revision, cluster=label)
+
+
+async def _original_keeps_the_timeline(cluster, locations, rng):
+    """Its backups expire again once the clone's have, or after the advice of its log."""
+    location = locations.new(is_bucket=rng.random() < 0.5)
+    recording, image = await _begin(cluster, location)
+    host = recording.host
+    host.boot(backup_interval="1s", backup_keep=2)
+    await host.serves()
+    await _back_up_writes(cluster, host, 2)
+    timeline = fulls_in(location)[0].timeline
+
+    async def reports_no_fork():
+        return not await foreign_files(host)
+
+    for is_abandoned in (False, True):
+        clone = cluster.clone(host, backup_keep=1)
+        clone.boot(image)
+        await clone.serves()
+        await until(partial(foreign_files, host), "damage_is_noticed")
+        await asyncio.sleep(1)  # A deletion may have begun before the fork.
+        paths = location.paths
+        oldest = next(each for each in fulls_in(location) if each.timeline == timeline)
+        await _back_up_writes(cluster, host, 4)
+        _require_kept(paths, location)
+        if is_abandoned:
+            await clone.shut_down()
+            for piece in pieces_in(location):
+                if piece.timeline != timeline:
+                    (location.directory / piece.name).unlink()
+        else:
+            await _back_up_writes(cluster, clone, 2)
+            await clone.shut_down()
+        await until(lambda gone=oldest: gone not in fulls_in(location), "backups_expire")
+        await until(reports_no_fork, "remedies_work")
+
+
 CASES = suite(
-    "forked_backups", BackupScenario, (_disks_go_back, _successors_share_the_location, _has_a_clone)
+    "forked_backups",
+    BackupScenario,
+    (
+        _disks_go_back,
+        _successors_share_the_location,
+        _has_a_clone,
+        _clone_keeps_the_timeline,
+        _original_keeps_the_timeline,
+    ),
 )

@@ -46,6 +46,7 @@ class Locations:
             world.patch.setattr("vard_http._util.system.open_unnamed", lambda directory: None)
         for name, value in {
             "_backup.continuous.shipper.AUDIT_INTERVAL_SECONDS": AUDIT_SECONDS,
+            "_backup.continuous.service.FORK_NOTICE_SECONDS": 0,
             "_backup.continuous.segment._CHUNK_BYTES": 200,
             "_backup.locations.transfer.BLOCK_BYTES": 500,
             "_backup.continuous.service.POLL_SECONDS": 0.3,
@@ -154,6 +155,10 @@ def data_in(content):
 
 async def backup_age(host):
     return (await _backup_sample(host, "age_seconds")).value
+
+
+async def foreign_files(host):
+    return (await _backup_sample(host, "foreign_files")).value
 
 
 async def _backup_sample(host, name):
