@@ -154,7 +154,9 @@ NODE = (
     ),
     caught(
         node.read_with_an_older_confirmation,
-        members("slow_network,request_ms=5,v3_keys,compactions", "linearizable"),
+        members(
+            "fault_ms=200,request_ms=5,keys=3,late_connections,v3_keys,steady_reads", "linearizable"
+        ),
     ),
     caught(
         node.restart_read_ids_at_zero,
@@ -349,6 +351,7 @@ MEMBER = (
             "watch_complete",
             "bounded_work",
             "liveness",
+            "StorageError",  # A watcher that catches up has read the replaced store.
         ),
     ),
     caught(
