@@ -21,6 +21,9 @@ from tests.simulated.simulator.system.disk import read_image
 from vard_http._protobuf import administration as admin
 from vard_http._protobuf.messages import RangeRequest
 
+V3_ROOT = "Basic " + b64encode(b"root:root").decode()
+"""Only v3 has users in these directories, so v2 admits only v3's root."""
+
 
 @functools.cache
 def _image(version):
@@ -58,7 +61,8 @@ async def open_old_directories(world, rng):
 
 
 async def _summarize_v2(world, host):
-    listing = await world.api.request(host, "GET", "/v2/keys/?recursive=true&quorum=true")
+    target = "/v2/keys/?recursive=true&quorum=true"
+    listing = await world.api.request(host, "GET", target, token=V3_ROOT)
     nodes = [json.loads(listing)["node"]]
     keys = {}
     for node in nodes:

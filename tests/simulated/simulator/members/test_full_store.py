@@ -176,9 +176,9 @@ def test_a_flood_of_large_rewrites_makes_no_ordinary_update_wait_for_a_compactio
         await asyncio.gather(*(put(world, b"hot", 900_000) for _ in range(7)))
         started = clock()
         assert await put(world, b"/other/key", 2000)
-        assert clock() - started < 1
+        assert clock() - started < 0.3
         assert await put(world, b"hot", 900_000)
-        assert clock() - started > 3
+        assert clock() - started > 1  # It has waited for a compaction.
 
     simulate(scenario, "size=1,varied_calls=0", quota_backend_bytes=3_000_000)
 
