@@ -154,14 +154,15 @@ def test_a_kill_halfway_leaves_nothing_under_the_final_name(
         write(server, f"k/{number}", "x" * 500_000)
     run("backup", "--endpoint", server.endpoint.client_url, tmp_path / "whole")
     output = tmp_path / "output"
-    final = output / "final"
     if command == "backup":
+        final, temporary = output / "final", SCRATCH_PATTERN
         arguments = ("backup", "--endpoint", server.endpoint.client_url, final)
     else:
-        arguments = ("restore", tmp_path / "whole", "--data-dir", final)
+        final, temporary = output / "data/vard.db", f"data/{SCRATCH_PATTERN}/vard.db"
+        arguments = ("restore", tmp_path / "whole", "--data-dir", final.parent)
 
     def has_temporary_file() -> bool:
-        return any(output.glob(SCRATCH_PATTERN))
+        return any(output.glob(temporary))
 
     def killed_halfway() -> bool:
         shutil.rmtree(output, ignore_errors=True)
