@@ -184,7 +184,11 @@ def assert_named(old, current, rng):
     assert f"{data_of(old)} disagrees with" in failure
     for server in everybody:
         server.kind = "vard"
+    for server in current:
         server.spawn()
+    for server in current:
+        wait_for_log(server, "must compare their logs")
+    old.spawn()  # A forced member that reaches nobody serves alone, as its etcd would.
     for server in everybody:
         wait_for_log(server, f"{old.endpoint.name} disagrees with")
     for server in everybody:
