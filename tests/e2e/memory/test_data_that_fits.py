@@ -40,14 +40,20 @@ class Case(NamedTuple):
     """The cluster has three members, one of which is down after the creation of the keys."""
 
 
+def keys_that_fill(share, limit_mib, key_and_value_bytes):
+    """Returns the number of v2 keys that take this share of the memory for keys."""
+    data_bytes = share * MemoryLimit(limit_mib << 20).for_keys() / 2
+    return int(data_bytes / (key_and_value_bytes + 256))
+
+
 def draw(seed):
     rng = random.Random(seed)
     limit_mib = rng.choice([256, 256, 400])
     value_bytes = rng.choice([4000, 40_000, 200_000, 1_000_000])
     name_bytes = rng.choice([10, 1000])
-    data_bytes = rng.choice([0.1, 0.5, 0.9]) * MemoryLimit(limit_mib << 20).for_keys() / 2
+    share = rng.choice([0.1, 0.5, 0.9])
     return Case(
-        keys=min(MAX_KEYS, int(data_bytes / (value_bytes + name_bytes + 256))),
+        keys=min(MAX_KEYS, keys_that_fill(share, limit_mib, name_bytes + value_bytes)),
         value_bytes=value_bytes,
         clients=rng.choice([4, 16, 100]),
         writes=min(3 * MAX_KEYS, (limit_mib << 20) // value_bytes),
@@ -103,7 +109,10 @@ def write_all(case, servers, numbers, deletions):
     [
         pytest.param(Case(1000, 40_000, 16, 5000), id="overwrites", marks=pytest.mark.ci),
         pytest.param(Case(10, 200_000, 100, 1500, limit_mib=400, sync_ms=200), id="slow-disk"),
-        pytest.param(Case(1400, 40_000, 16, 2800, misses_writes=True), id="catching-up"),
+        pytest.param(
+            Case(keys_that_fill(0.92, 256, 40_010), 40_000, 16, 2800, misses_writes=True),
+            id="catching-up",
+        ),
         *(pytest.param(draw(seed), id=f"seed-{seed}") for seed in range(12)),
     ],
 )
