@@ -132,7 +132,7 @@ def test_an_empty_member_does_not_elect_one_that_lacks_a_write():
         assert "has already been bootstrapped" in victim.log()
         victim.spawn()
         assert victim.wait_end() == 1
-        wipe(victim)
+        assert not (victim.directory / "data").exists()
         victim.extra_flags = [EXISTING]
         victim.spawn()
         assert victim.wait_end() == 1
