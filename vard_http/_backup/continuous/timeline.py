@@ -68,14 +68,15 @@ class TimelineFiles:
     def free(self, size: int, is_intact: Callable[[Piece, StoredFile], bool]) -> Freed:
         """Deletes the oldest files until `size` bytes are freed, up to the newest intact backup.
 
-        It keeps the files from before a fork.
+        It keeps the files up to the index of a fork's first full backup. They include all that
+        the other copy has written or inherited.
         """
         stored = dict(self.stored(FULL))
-        forked_ns = max((fork.time_ns for fork in self.forks_among(self.children())), default=0)
-        fulls = [piece for piece in stored if piece.time_ns > forked_ns]
+        forked = max((fork.index for fork in self.forks_among(self.children())), default=0)
+        fulls = [piece for piece in stored if piece.index > forked]
         if len(fulls) < 2:
             return Freed(0, len(stored), 0)
-        segments = [piece for piece in self._list(SEGMENT) if piece.time_ns > forked_ns]
+        segments = list(self._list(SEGMENT, forked + 1))
 
         def bytes_before(full: Piece) -> int:
             unneeded = (piece for piece in segments if piece.index <= full.index)
