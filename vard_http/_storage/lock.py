@@ -48,8 +48,8 @@ class DirectoryLock:
 def locked_while_empty(data_dir: Path) -> Iterator[None]:
     """Locks a directory that has no usable data yet, and creates it. Raises StorageError.
 
-    If the block raises, what was created for the lock is removed again, because etcd's tools and
-    start scripts take any file there for data.
+    What was created for the lock is removed again, because the start may still fail, and etcd's
+    tools and start scripts take any file there for data. A directory that has got files stays.
     """
     path = data_dir / LOCK_FILE
     try:
@@ -60,14 +60,12 @@ def locked_while_empty(data_dir: Path) -> Iterator[None]:
         raise unusable(data_dir, error) from error
     try:
         yield
-    except BaseException:
+    finally:
         with suppress(OSError):
             if not had_file:
                 path.unlink()
             if not had_directory:
                 data_dir.rmdir()
-        raise
-    finally:
         lock.release()
 
 
