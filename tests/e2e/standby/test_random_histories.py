@@ -18,6 +18,7 @@ from tests.harness.servers.standby import (
     kill_command,
     succeeds,
 )
+from tests.harness.waiting import wait_until
 from vard_http._protobuf import messages as pb
 from vard_http.embed import Cluster
 
@@ -52,6 +53,16 @@ class SourceHistory(History):
         return self._write() if method == "KV/Compact" else (method, request)
 
 
+def leader_of(cluster):
+    """Reads the metrics, because without v2 the other ways to ask need a login."""
+    for server in cluster.servers:
+        with server.connect() as connection:
+            if b"\netcd_server_is_leader 1" in connection.request("GET", "/metrics").body:
+                return server
+    return None
+
+
+@pytest.mark.usefixtures("as_etcd_3_6")
 @pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.parametrize("kind", ["vard", pytest.param("etcd", marks=pytest.mark.etcd)])
 def test_the_copy_is_exact_after_every_fault_and_after_the_takeover(kind, seed):
@@ -91,7 +102,7 @@ def test_the_copy_is_exact_after_every_fault_and_after_the_takeover(kind, seed):
             lambda: cut(write, history.compact_all, write),
             lambda: kill(standby.leader),
             lambda: kill(*standby),
-            lambda: source.leader().restart(),
+            lambda: wait_until(lambda: leader_of(source)).restart(),
             history.compact_all,
         ]
         for number, fault in enumerate(rng.sample(faults, len(faults))):
