@@ -174,7 +174,7 @@ def test_the_deadline_spares_a_takeover_whose_source_has_stopped(etcd, monkeypat
         assert "vardctl standby takeover" in fails(standby, "standby", "abort")
         follow_advice(standby, status["advice"], "--yes")
         succeeds(standby, "put", "--v3", "k", "v")
-        etcd.spawn()  # It still has the fence, so its /health fails.
+        etcd.start()
         await_status(standby, state="promoted", healthy=False, old_source=url_of(etcd))
         etcd.kill()
         await_status(standby, healthy=True)

@@ -19,12 +19,18 @@ def is_ready(port: int, members: int, *, fresh: bool) -> bool:
         with Connection(port, timeout=1.0) as connection:
             leader = connection.request("GET", "/v2/members/leader").status
             if leader == 404 and connection.request("HEAD", "/v2/keys").status == 404:
-                return connection.request("GET", "/health").status == 200
+                return connection.request("GET", "/health").status == 200 or _is_fenced(connection)
             if leader == 404:
                 return _index(connection) >= (2 * members + 1 if fresh else 1)
             return leader == 200 and (not fresh or _has_settled(connection, members))
     except OSError, ConnectionEnded, ReadTimeout, MalformedResponse:
         return False
+
+
+def _is_fenced(connection: Connection) -> bool:
+    """Returns whether the server has a leader and a CORRUPT alarm, for which /health fails."""
+    status = _json(connection.request("POST", "/v3/maintenance/status", None, b"{}"))
+    return "leader" in status and any("CORRUPT" in error for error in status.get("errors", ()))
 
 
 def _has_settled(connection: Connection, members: int) -> bool:
