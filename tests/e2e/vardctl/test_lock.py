@@ -240,8 +240,14 @@ def test_deposed_leader_exits_75(server: Server, client: Client) -> None:
     )
 
 
-@pytest.mark.parametrize("arguments", [("boss",), ("boss", "me", "--listen")])
-def test_elect_needs_either_a_value_or_listen(server: Server, arguments: tuple[str, ...]) -> None:
+@pytest.mark.parametrize(
+    ("arguments", "detail"),
+    [(("boss",), ""), (("boss", "me", "--listen"), "; got both --listen and me")],
+)
+def test_elect_needs_either_a_value_or_listen(
+    server: Server, arguments: tuple[str, ...], detail: str
+) -> None:
     result = run(server, "elect", *arguments)
 
-    assert (result.status, result.err) == (1, "Error:  give either VALUE, to lead, or --listen\n")
+    assert result.status == 1
+    assert result.err == f"Error:  give either VALUE, to lead, or --listen{detail}\n"
