@@ -25,8 +25,8 @@ def run(programs, directory):
             Lifecycle(release, writer).run()
         with step("start three members from the continuous backup"):
             restore(release, writer.acknowledged)
-        with step("take over from etcd with standbyOf"):
-            take_over(node)
+        with step("replace etcd with standbyOf"):
+            replace_etcd(node)
         with step("install three members, and recover from the loss of two volumes"):
             lose_quorum(node)
     print(f"Passed: the chart's members keep all {len(writer.acknowledged)} acknowledged writes.")
@@ -75,9 +75,9 @@ class Lifecycle:
         members = self._release.voters()
         self._release.refuses("URLs cannot change", auth={"peer": {"secureTransport": False}})
         self._release.refuses("URLs cannot change", fullnameOverride="other")
-        self._release.refuses(
-            "would not change root's password", auth={"rbac": {"rootPassword": "new"}}
-        )
+        self._release.refuses("would lose --cert-file", auth={})
+        auth = self._release.values["auth"] | {"rbac": {"rootPassword": "new"}}
+        self._release.refuses("would not change root's password", auth=auth)
         self._node.signal("store-1", "SIGSTOP")
         self._release.refuses("store-1 has to stay, but is down", replicaCount=3)
         self._node.signal("store-1", "SIGCONT")
@@ -99,7 +99,8 @@ def restore(source, keys):
     release.uninstall()
 
 
-def take_over(node):
+def replace_etcd(node):
+    """etcd has authentication, as in Bitnami's chart, so the manual has it promoted by force."""
     release = Release("standby", node, auth={"rbac": {"rootPassword": "root"}})
     endpoint = Endpoint()
     url = endpoint.client_url.replace(process.HOST, ADDRESS)
@@ -117,8 +118,8 @@ def take_over(node):
                 return process.run([*standby, "status"], image_variables())
 
         node.wait(is_verified, "the standby")
-        takeover = ("takeover", "--yes", "--source-isolated", f"--stop-source=kill -9 {etcd.pid}")
-        process.run([*standby, *takeover], image_variables())
+        etcd.kill()
+        process.run([*standby, "promote", "--force", "--yes"], image_variables())
     release.apply(standbyOf=[])
     release.require_keys(["/key"])
     release.uninstall()
