@@ -189,6 +189,7 @@ async def pause_leader_before_fence(drill):
             return not old.replica.is_leader
 
         await until(has_stepped_down, seconds=_ELECTION_SECONDS, poll_seconds=0.02)
+    await until(lambda: old.replica.leader, seconds=_ELECTION_SECONDS)
     await asking
     await drill.until_aborted()
 
