@@ -1,6 +1,7 @@
 """A change of a v3 permission or password does what it says, or fails."""
 
 import random
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -37,6 +38,23 @@ def test_the_last_grant_on_a_range_decides_its_rights(flags):
                 rights = found.setdefault((stored["key"], stored.get("range_end", "")), set())
                 rights |= RIGHTS[stored.get("permType", "READ")]
             assert found == expected
+
+
+def test_concurrent_grants_that_reduce_a_permission_all_succeed():
+    def grant(kind, end):
+        permission = {"permType": kind, "key": to_base64("a"), "range_end": to_base64(end)}
+        return post_v3(server, "auth/role/grant", name=role, perm=permission).get("error")
+
+    with start_server("vard") as server, ThreadPoolExecutor(8) as pool:
+        for role in map(str, range(20)):
+            post_v3(server, "auth/role/add", name=role)
+            # The store finds only the first permission of a key, so it keeps the second one.
+            for end in "bcd":
+                grant("READWRITE", end)
+            assert not any(pool.map(grant, ["WRITE"] * 8, "c" * 8))
+            stored = post_v3(server, "auth/role/get", role=role)["perm"]
+            kinds = {each["permType"] for each in stored if each["range_end"] == to_base64("c")}
+            assert kinds == {"WRITE"}
 
 
 @pytest.mark.parametrize("message", [{}, {"password": ""}, {"passwd": "misspelt"}])

@@ -32,8 +32,10 @@ from vard_http._statemachine.mvcc.errors import (
     INVALID_ARGUMENT,
     INVALID_MANAGEMENT,
     NO_PASSWORD,
+    PERMISSION_NOT_GRANTED,
     TOO_MANY_REQUESTS,
     Status,
+    StatusError,
 )
 from vard_http._statemachine.mvcc.store import MvccStore
 from vard_http._statemachine.v2 import StoreError
@@ -167,7 +169,12 @@ class AuthService(RpcService):
             role=request.name, key=request.perm.key, range_end=request.perm.range_end
         )
         # Each change of the accounts invalidates the client's JWT.
-        await as_same_user(call).run(self._executor.propose, revocation)
+        try:
+            await as_same_user(call).run(self._executor.propose, revocation)
+        except StatusError as error:
+            # A concurrent request may have revoked the range already.
+            if error.status != PERMISSION_NOT_GRANTED:
+                raise
         return await as_same_user(call).run(self._executor.propose, request)
 
     @Rpc("UserAdd", pb.AuthUserAddRequest, "auth/user/add", Allow.PER_REQUEST)
