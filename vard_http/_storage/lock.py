@@ -7,6 +7,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from vard_http._storage.errors import StorageError, unusable
+from vard_http._util.data_directory import DATABASE
 from vard_http._util.files import create_directory, is_present, open_or_create
 
 LOCK_FILE = "LOCK"
@@ -48,8 +49,8 @@ class DirectoryLock:
 def locked_while_empty(data_dir: Path) -> Iterator[None]:
     """Locks a directory that has no usable data yet, and creates it. Raises StorageError.
 
-    What was created for the lock is removed again, because the start may still fail, and etcd's
-    tools and start scripts take any file there for data. A directory that has got files stays.
+    Unless the directory has a database by then, what was created for the lock is removed again.
+    The start may still fail, and etcd's tools and start scripts take any file there for data.
     """
     path = data_dir / LOCK_FILE
     try:
@@ -62,7 +63,7 @@ def locked_while_empty(data_dir: Path) -> Iterator[None]:
         yield
     finally:
         with suppress(OSError):
-            if not had_file:
+            if not (had_file or is_present(data_dir / DATABASE)):
                 path.unlink()
             if not had_directory:
                 data_dir.rmdir()

@@ -213,7 +213,7 @@ def _check_occupied(world, host, file):
     write_image(volume, {"lost+found/kept": b"", **of_killed_restore})
     run_command("restore", "--bump-revision=0", file, "--data-dir", volume)
     names = sorted(map(str, read_image(volume)))
-    require(names == ["lost+found/kept", "vard.db"], "restores_are_exact", names)
+    require(names == ["LOCK", "lost+found/kept", "vard.db"], "restores_are_exact", names)
 
 
 async def _check_bump(cluster, recording, file):
