@@ -40,7 +40,8 @@ def test_the_last_grant_on_a_range_decides_its_rights(flags):
             assert found == expected
 
 
-def test_concurrent_grants_that_reduce_a_permission_all_succeed():
+@pytest.mark.parametrize("granted", [["WRITE"] * 8, ["READ", "WRITE"]])
+def test_concurrent_grants_reduce_a_permission_unless_they_report_a_conflict(granted):
     def grant(kind, end):
         permission = {"permType": kind, "key": to_base64("a"), "range_end": to_base64(end)}
         return post_v3(server, "auth/role/grant", name=role, perm=permission).get("error")
@@ -51,10 +52,15 @@ def test_concurrent_grants_that_reduce_a_permission_all_succeed():
             # The store finds only the first permission of a key, so it keeps the second one.
             for end in "bcd":
                 grant("READWRITE", end)
-            assert not any(pool.map(grant, ["WRITE"] * 8, "c" * 8))
+            errors = set(pool.map(grant, granted, "c" * len(granted))) - {None}
             stored = post_v3(server, "auth/role/get", role=role)["perm"]
-            kinds = {each["permType"] for each in stored if each["range_end"] == to_base64("c")}
-            assert kinds == {"WRITE"}
+            of_range = [each for each in stored if each["range_end"] == to_base64("c")]
+            kinds = {each.get("permType", "READ") for each in of_range}
+            if errors and len(set(granted)) > 1:
+                assert errors == {"etcdserver: revision of auth store is old"}
+            else:
+                assert not errors
+                assert kinds in [{kind} for kind in granted]
 
 
 @pytest.mark.parametrize("message", [{}, {"password": ""}, {"passwd": "misspelt"}])

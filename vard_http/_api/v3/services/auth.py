@@ -32,6 +32,7 @@ from vard_http._statemachine.mvcc.errors import (
     INVALID_ARGUMENT,
     INVALID_MANAGEMENT,
     NO_PASSWORD,
+    OLD_REVISION,
     PERMISSION_NOT_GRANTED,
     TOO_MANY_REQUESTS,
     Status,
@@ -175,7 +176,10 @@ class AuthService(RpcService):
             # A concurrent request may have revoked the range already.
             if error.status != PERMISSION_NOT_GRANTED:
                 raise
-        return await as_same_user(call).run(self._executor.propose, request)
+        response = await as_same_user(call).run(self._executor.propose, request)
+        if self._executor.local_store.auth.grants_more_than(request.name, request.perm):
+            raise OLD_REVISION.error()  # A concurrent request has granted another right.
+        return response
 
     @Rpc("UserAdd", pb.AuthUserAddRequest, "auth/user/add", Allow.PER_REQUEST)
     @Rpc(
